@@ -1,5 +1,5 @@
 //! The SASL states of a connection. Until it has authenticated, and from the end of its session, only ApiVersions can
-//! reach a handler.
+//! reach a handler. The revocation of its user or token closes it.
 //!
 //! A client's message is evaluated on a `login` thread. Its frame stays in the receive buffer meanwhile, and is then
 //! served with the result.
@@ -14,10 +14,11 @@ use milena_protocol::messages::{
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Reader};
-use milena_security::sasl::{Mechanism, SaslError, SaslServer, ServerExchange, Step};
+use milena_security::sasl::{Mechanism, Revocation, SaslError, SaslServer, ServerExchange, Step};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::clients::{FailedLogin, cut};
 use crate::error::RequestError;
 use crate::handler::frame;
 use crate::header::{Header, key_and_version};
@@ -33,6 +34,8 @@ const MAX_MISPLACED_BYTES: usize = 4 << 10;
 pub(crate) struct Authenticator {
     server: Arc<SaslServer>,
     state: State,
+    /// That of SaslHandshake. A console has a secret stamp in its place in ApiVersions.
+    client_id: Option<Box<str>>,
 }
 
 enum State {
@@ -53,6 +56,7 @@ enum State {
     Authenticated {
         mechanism: Mechanism,
         expires: Option<Instant>,
+        revocation: Option<Revocation>,
     },
     Failed,
 }
@@ -65,7 +69,7 @@ struct Evaluation {
 
 impl Authenticator {
     pub(crate) fn new(server: Arc<SaslServer>) -> Self {
-        Self { server, state: State::New { version_requests: 0 } }
+        Self { server, state: State::New { version_requests: 0 }, client_id: None }
     }
 
     /// Records a rejected OAuth token whose client has left without acknowledging that. Other unfinished exchanges have
@@ -74,7 +78,7 @@ impl Authenticator {
         if let State::Exchange { exchange, .. } = &self.state
             && let Some(error) = exchange.rejection()
         {
-            audit_failure(session, Some(exchange), error);
+            self.report_failure(session, Some(exchange), ErrorCode::SASL_AUTHENTICATION_FAILED, error);
         }
     }
 
@@ -99,8 +103,10 @@ impl Authenticator {
     pub(crate) fn passes(&mut self, frames: &Frames<'_>) -> bool {
         let is = |key| frames.peek().and_then(key_and_version).is_some_and(|(next, _)| next == key);
         match &mut self.state {
-            State::Authenticated { expires, .. } => {
-                expires.is_none_or(|expires| !is(ApiKey::SASL_HANDSHAKE) && Instant::now() < expires)
+            State::Authenticated { expires, revocation, .. } => {
+                // The reactor closes a revoked connection, but may get to a request first.
+                !revocation.as_ref().is_some_and(Revocation::has_happened)
+                    && expires.is_none_or(|expires| !is(ApiKey::SASL_HANDSHAKE) && Instant::now() < expires)
             }
             State::New { version_requests } => {
                 *version_requests += 1;
@@ -135,7 +141,7 @@ impl Authenticator {
         let Some(bytes) = frames.take() else { return Ok(()) };
         if let State::Evaluating { mut evaluation, is_bare: true } = state {
             let evaluation = evaluation.try_recv().map_err(|_| RequestError::Abandoned)?;
-            match self.apply(evaluation, true, session) {
+            match self.apply(evaluation, true, session, replies) {
                 Ok((token, _)) => replies.ready(|out| out.bytes.extend(token)),
                 Err(error) => self.fail(Reply::close(error.to_string()), replies),
             }
@@ -147,6 +153,9 @@ impl Authenticator {
         let call = Call { header, body: &bytes[body_at..], session: &Arc::clone(session), claim: None };
         match (state, call.header.key) {
             (State::New { .. }, ApiKey::SASL_HANDSHAKE) => self.handshake(&call, None, replies),
+            (State::Authenticated { revocation: Some(revocation), .. }, _) if revocation.has_happened() => {
+                Err(RequestError::Revoked)
+            }
             (State::Authenticated { mechanism, .. }, ApiKey::SASL_HANDSHAKE) => {
                 self.handshake(&call, Some(mechanism), replies)
             }
@@ -160,13 +169,17 @@ impl Authenticator {
                     // It has not been evaluated, so it is malformed.
                     call.request::<SaslAuthenticateRequest<'_>>()?;
                 }
-                audit_failure(session, Some(&exchange), &RequestError::Unauthenticated(key));
+                let error = RequestError::Unauthenticated(key);
+                self.report_failure(session, Some(&exchange), ErrorCode::ILLEGAL_SASL_STATE, &error);
                 let response = Reply::frame(frame(|out| illegal_state(&call, out))?);
-                self.fail(response.then_close(RequestError::Unauthenticated(key).to_string()), replies);
+                self.fail(response.then_close(error.to_string()), replies);
                 Ok(())
             }
             (State::New { .. } | State::Failed, key) => {
-                Err(RequestError::Unauthenticated(key)).inspect_err(|error| audit_failure(session, None, error))
+                let error = RequestError::Unauthenticated(key);
+                self.report_failure(session, None, ErrorCode::ILLEGAL_SASL_STATE, &error);
+                replies.mark_close_logged();
+                Err(error)
             }
         }
     }
@@ -178,13 +191,14 @@ impl Authenticator {
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         let name = call.request::<SaslHandshakeRequest<'_>>()?.mechanism;
+        self.client_id = Some(cut(call.header.client_id.as_deref().unwrap_or_default()).into());
         let mechanisms = self.server.mechanisms().map(|mechanism| mechanism.name().into()).collect();
         let Some(exchange) = self.server.begin(&name) else {
             let response = SaslHandshakeResponse { error_code: ErrorCode::UNSUPPORTED_SASL_MECHANISM.0, mechanisms };
             let name: String = name.chars().take(32).collect();
             let response = Reply::frame(frame(|out| call.respond(out, &response))?);
             let reason = format!("the SASL mechanism {name:?} is not enabled");
-            audit_failure(call.session, None, &reason);
+            self.report_failure(call.session, None, ErrorCode::UNSUPPORTED_SASL_MECHANISM, &reason);
             self.fail(response.then_close(reason), replies);
             return Ok(());
         };
@@ -204,7 +218,7 @@ impl Authenticator {
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         let mut response = SaslAuthenticateResponse::default();
-        match self.apply(evaluation, false, session) {
+        match self.apply(evaluation, false, session, replies) {
             Ok((token, lifetime_ms)) => {
                 (response.auth_bytes, response.session_lifetime_ms) = (token.into(), lifetime_ms);
                 replies.try_ready(|out| call.respond(out, &response))?;
@@ -229,8 +243,10 @@ impl Authenticator {
         Evaluation { exchange, step }: Evaluation,
         is_bare: bool,
         session: &mut Arc<Session>,
+        replies: &mut Replies<'_>,
     ) -> Result<(Vec<u8>, i64), SaslError> {
-        match step.inspect_err(|error| audit_failure(session, Some(&exchange), error))? {
+        let failed = ErrorCode::SASL_AUTHENTICATION_FAILED;
+        match step.inspect_err(|error| self.report_failure(session, Some(&exchange), failed, error))? {
             Step::Continue(token) => {
                 self.state = State::Exchange { exchange, is_bare, is_first: false };
                 Ok((token, 0))
@@ -240,19 +256,48 @@ impl Authenticator {
                     (None, principal) => *session = session.authenticated(principal),
                     (Some(before), principal) if *before == principal => {}
                     (Some(_), _) => {
-                        audit_failure(session, Some(&exchange), &SaslError::ChangedPrincipal);
+                        self.report_failure(session, Some(&exchange), failed, &SaslError::ChangedPrincipal);
                         return Err(SaslError::ChangedPrincipal);
                     }
                 }
+
+                let ServerExchange { mechanism, revocation, .. } = *exchange;
+                if let Some(clients) = &session.clients {
+                    let identity = session.identity(session.user(), self.client_id.as_deref());
+                    clients.login_succeeded(&identity, mechanism.name());
+                }
+
+                replies.close_on(revocation.clone());
                 let expires = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
-                self.state = State::Authenticated { mechanism: exchange.mechanism, expires };
+                self.state = State::Authenticated { mechanism, expires, revocation };
                 Ok((token, lifetime.map_or(0, |lifetime| lifetime.as_millis() as i64)))
             }
         }
     }
 
-    /// Delays the last reply, which slows down the guessing of passwords.
+    /// Records a failed login in the audit log, the node's log and the list of clients.
+    fn report_failure(
+        &self,
+        session: &Session,
+        exchange: Option<&ServerExchange>,
+        error: ErrorCode,
+        reason: &dyn Display,
+    ) {
+        let mechanism = exchange.map(|it| it.mechanism.name());
+        if let Some(actor) = &session.actor {
+            actor.login_failed(exchange.map_or("", |it| &it.claimed_name), mechanism, &reason.to_string());
+        }
+
+        if let Some(clients) = &session.clients {
+            let user = exchange.and_then(|it| it.known_user.as_deref()).unwrap_or(session.user());
+            let identity = session.identity(user, self.client_id.as_deref());
+            clients.login_failed(&FailedLogin { identity, mechanism, error, reason });
+        }
+    }
+
+    /// Delays the last reply of a reported failure, which slows down the guessing of passwords.
     fn fail(&self, reply: Reply, replies: &mut Replies<'_>) {
+        replies.mark_close_logged();
         let delay = tokio::time::sleep(self.server.failure_delay);
         let delayed = async move {
             delay.await;
@@ -285,13 +330,6 @@ fn evaluation(
         let step = server.step(&mut exchange, &message);
         drop(claim);
         Evaluation { exchange, step }
-    }
-}
-
-fn audit_failure(session: &Session, exchange: Option<&ServerExchange>, reason: &dyn Display) {
-    if let Some(actor) = &session.actor {
-        let name = exchange.map_or("", |it| &it.claimed_name);
-        actor.login_failed(name, exchange.map(|it| it.mechanism.name()), &reason.to_string());
     }
 }
 

@@ -4,6 +4,7 @@
 //! into the node's closed rows. A connection's lock is taken before the node's, never after it.
 
 mod ledger;
+mod logins;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -17,8 +18,11 @@ use std::time::Duration;
 
 use milena_protocol::Uuid;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use self::ledger::Ledger;
+pub use self::logins::FailedLogin;
+use self::logins::FailedLogins;
 pub use self::usage::{Activity, BatchKind, Usage};
 
 /// Limit on each text that a client chooses.
@@ -31,9 +35,9 @@ const MAX_OPEN_ROWS: usize = 1024;
 const RENEWAL_SECONDS: u32 = 60;
 
 /// Who is at the other end of a connection.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
-    /// The principal's name.
+    /// The principal's name. Empty for a failed login that names no known user.
     pub user: Box<str>,
     /// The client id of the connection's first request.
     pub client_id: Box<str>,
@@ -72,6 +76,7 @@ pub struct Clients {
     /// The time of the last [tick](Self::tick) in seconds, so that no request reads a clock.
     now: AtomicU32,
     ledger: Mutex<Ledger>,
+    failed_logins: Mutex<FailedLogins>,
 }
 
 impl Clients {
@@ -86,7 +91,31 @@ impl Clients {
         ledger.dropped.age(now);
     }
 
-    /// The rows that `matches` selects, with their connections added up. It holds a lock for at most 1,024 rows.
+    /// Lists a failed login, and logs it unless its user has had too many lines.
+    pub fn login_failed(&self, login: &FailedLogin<'_>) {
+        let Some(unreported) = self.failed_logins.lock().add(login, self.now.load(Relaxed), Instant::now()) else {
+            return;
+        };
+
+        let Identity { user, client_id, host, listener, .. } = &login.identity;
+        tracing::info!(
+            user = (!user.is_empty()).then_some(&**user),
+            mechanism = login.mechanism,
+            %host,
+            %listener,
+            client_id = &**client_id,
+            unreported = (unreported > 0).then_some(unreported),
+            "{}: {}",
+            if user.is_empty() { "login failed without a known user" } else { "login failed" },
+            login.reason
+        );
+    }
+
+    pub(crate) fn login_succeeded(&self, identity: &Identity, mechanism: &str) {
+        self.failed_logins.lock().forget_fallback(identity, mechanism);
+    }
+
+    /// The rows that `matches` selects, with their connections added up. It holds a lock for at most 4,096 rows.
     pub fn rows(&self, matches: impl Fn(&Key) -> bool) -> BTreeMap<Key, Usage> {
         let now = self.now.load(Relaxed);
         let mut rows = BTreeMap::<Key, Usage>::new();
@@ -95,6 +124,11 @@ impl Clients {
                 rows.entry(key).or_default().merge(&usage);
             }
         };
+
+        let failed_logins = self.failed_logins.lock().rows();
+        for (key, usage) in failed_logins {
+            add(key, usage);
+        }
 
         // In this order, a connection that ends meanwhile is not counted twice.
         let mut after = None;

@@ -468,6 +468,10 @@ impl Service for Dispatch {
         head.first_chunk().is_some_and(|key| REPLICATION_APIS.contains(&ApiKey(i16::from_be_bytes(*key))))
     }
 
+    fn may_revoke(&self, request_type: u8) -> bool {
+        ApiKey(request_type.into()) == ApiKey::ALTER_USER_SCRAM_CREDENTIALS
+    }
+
     fn disconnect(&self, Client { session, sasl, .. }: Client) {
         if let Some(sasl) = sasl {
             sasl.on_disconnect(&session);

@@ -49,6 +49,9 @@ pub enum RequestError {
     /// The client has not authenticated again in time.
     #[error("the SASL session has expired")]
     SessionExpired,
+    /// The account that the client has logged in with is gone.
+    #[error("its user or delegation token was revoked")]
+    Revoked,
     /// The controller did not handle a forwarded request.
     #[error("the request can't be forwarded to the controller: {0}")]
     Forwarding(ErrorCode),

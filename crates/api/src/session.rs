@@ -36,7 +36,7 @@ pub struct Session {
     pub actor: Option<Arc<Actor>>,
     authorizer: Option<Arc<Authorizer>>,
     /// `None` within this process.
-    clients: Option<Arc<Clients>>,
+    pub(crate) clients: Option<Arc<Clients>>,
     /// Set by the first write or read, so that a tool that only reads metadata is not listed.
     listing: OnceLock<Option<Connection>>,
 }
@@ -85,14 +85,18 @@ impl Session {
 
     #[cold]
     fn list(&self) -> Option<Connection> {
-        let identity = clients::Identity {
-            user: cut(self.user()).into(),
-            client_id: self.client_id.get().cloned().unwrap_or_default(),
+        Some(Connection::new(self.clients.as_ref()?, self.identity(self.user(), None)))
+    }
+
+    /// The client as it is listed. The default `client_id` is that of the first request.
+    pub(crate) fn identity(&self, user: &str, client_id: Option<&str>) -> clients::Identity {
+        clients::Identity {
+            user: cut(user).into(),
+            client_id: client_id.or(self.client_id.get().map(|id| &**id)).unwrap_or_default().into(),
             host: self.peer.remote.ip().to_canonical(),
             software: cut(&self.software.get().map(|words| words.join(" ")).unwrap_or_default()).into(),
             listener: Arc::clone(&self.peer.listener),
-        };
-        Some(Connection::new(self.clients.as_ref()?, identity))
+        }
     }
 
     /// Has the session recorded as `client` with the session's principal.

@@ -86,7 +86,7 @@ fn table(report: &Report) -> Table {
     let mut table = Table::new(columns).with_byte_columns(&["bytes"]);
     for (client, usage) in &report.rows {
         table.row([
-            json!(client.user),
+            json!(client.known_user()),
             json!(client.client_id),
             json!(client.host),
             json!(client.software.as_deref().unwrap_or("unknown")),
@@ -111,11 +111,12 @@ fn client_value(client: &Client, usage: &Usage) -> Value {
         Activity::Writes(_) => ("writes", "Produce"),
         Activity::Reads => ("reads", "Fetch"),
         Activity::ReadsShared => ("reads", "ShareFetch"),
+        Activity::LogsIn => ("logs in", "SaslAuthenticate"),
     };
     let writes = client.activity.acks().is_some();
 
     json!({
-        "user": client.user,
+        "user": client.known_user(),
         "client_id": client.client_id,
         "host": client.host,
         "software": client.software,
@@ -123,7 +124,7 @@ fn client_value(client: &Client, usage: &Usage) -> Value {
         "topic": client.topic,
         "does": direction,
         "api": api,
-        "api_version": usage.api_version,
+        "api_version": (!client.is_login()).then_some(usage.api_version),
         "acks": client.activity.acks(),
         "codec": usage.codec.map(|codec| codec.name()),
         "idempotent": usage.codec.map(|_| usage.is_idempotent),

@@ -9,6 +9,7 @@ use milena_types::BrokerId;
 
 use crate::configs::ConfigResource;
 use crate::quotas::QuotaEntity;
+use crate::security::Revoked;
 use crate::topics::Topic;
 
 /// Topics and partitions that changed.
@@ -43,6 +44,8 @@ pub struct Delta {
     pub scram: BTreeSet<(i8, String)>,
     /// Delegation tokens set or removed.
     pub delegation_tokens: BTreeSet<String>,
+    /// The users and tokens among those that were revoked.
+    pub revoked: Revoked,
     /// Whether a producer id block was allocated.
     pub producer_ids: bool,
 }

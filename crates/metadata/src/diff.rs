@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::delta::{Delta, TopicsDelta};
 use crate::image::Image;
+use crate::security::Revoked;
 use crate::topics::Topics;
 
 impl Delta {
@@ -23,7 +24,22 @@ impl Delta {
             acls: changed(images.map(|image| image.acls.iter())).collect(),
             scram: changed(images.map(|image| image.scram.entries.iter())).cloned().collect(),
             delegation_tokens: changed(images.map(|image| image.delegation_tokens.entries.iter())).cloned().collect(),
+            revoked: Revoked::between(old, new),
             producer_ids: old.next_producer_id != new.next_producer_id,
+        }
+    }
+}
+
+impl Revoked {
+    /// The revocations that lead from `old` to `new`. A user that was deleted and created again has only a new password here.
+    pub fn between(old: &Image, new: &Image) -> Self {
+        let users = old.scram.iter().filter(|(_, user, _)| new.scram.mechanisms_of(user).next().is_none());
+        let tokens = old.delegation_tokens.iter().filter(|(id, before)| {
+            new.delegation_tokens.get(id).is_none_or(|token| token.expires_at() < before.expires_at())
+        });
+        Self {
+            users: users.map(|(_, user, _)| user.to_owned()).collect(),
+            tokens: tokens.map(|(id, _)| id.to_owned()).collect(),
         }
     }
 }

@@ -51,7 +51,7 @@ pub use partition::{
 pub use partition_index::{PartitionId, PartitionSet};
 pub use quotas::{ClientQuotas, Quota, QuotaEntity, QuotaValues};
 pub use replay::ImageBuilder;
-pub use security::{DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};
+pub use security::{DelegationToken, DelegationTokens, Revoked, ScramCredential, ScramCredentials};
 pub use snapshot::VersionedRecord;
 pub use topic_name::{
     MAX_NAME_LENGTH, OFFSETS_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC, is_internal, schemas_topic_configs,

@@ -102,15 +102,12 @@ impl ImageBuilder {
             MetadataRecord::AccessControlEntry(r) => self.add_acl(r),
             MetadataRecord::RemoveAccessControlEntry(r) => self.remove_acl(r.id)?,
             MetadataRecord::UserScramCredential(r) => self.set_scram(r),
-            MetadataRecord::RemoveUserScramCredential(r) => {
-                let key = (r.mechanism, r.name.to_string());
-                self.image.scram.entries.remove_mut(&key);
-                self.delta.scram.insert(key);
-            }
+            MetadataRecord::RemoveUserScramCredential(r) => self.remove_scram(r.mechanism, &r.name),
             MetadataRecord::DelegationToken(r) => self.set_token(r),
             MetadataRecord::RemoveDelegationToken(r) => {
                 self.image.delegation_tokens.entries.remove_mut(&*r.token_id);
                 self.delta.delegation_tokens.insert(r.token_id.to_string());
+                self.delta.revoked.tokens.insert(r.token_id.to_string());
             }
             MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)
@@ -393,6 +390,16 @@ impl ImageBuilder {
         self.delta.scram.insert(key);
     }
 
+    fn remove_scram(&mut self, mechanism: i8, user: &str) {
+        let key = (mechanism, user.to_owned());
+        self.image.scram.entries.remove_mut(&key);
+        self.delta.scram.insert(key);
+
+        if self.image.scram.mechanisms_of(user).next().is_none() {
+            self.delta.revoked.users.insert(user.to_owned());
+        }
+    }
+
     fn set_token(&mut self, r: &DelegationTokenRecord<'_>) {
         let token = DelegationToken {
             owner: r.owner.to_string(),
@@ -402,6 +409,11 @@ impl ImageBuilder {
             max_timestamp: r.max_timestamp,
             expiration_timestamp: r.expiration_timestamp,
         };
+        if self.image.delegation_tokens.get(&r.token_id).is_some_and(|before| token.expires_at() < before.expires_at())
+        {
+            self.delta.revoked.tokens.insert(r.token_id.to_string());
+        }
+
         self.image.delegation_tokens.entries.insert_mut(r.token_id.to_string(), Arc::new(token));
         self.delta.delegation_tokens.insert(r.token_id.to_string());
     }

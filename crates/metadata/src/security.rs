@@ -1,11 +1,15 @@
 //! SCRAM credentials and delegation tokens as stored in the metadata log.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::{CreateDelegationTokenResponse, DelegationTokenRecord};
 use rpds::RedBlackTreeMapSync;
+
+/// The ids of SCRAM-SHA-256 and SCRAM-SHA-512.
+const MECHANISMS: [i8; 2] = [1, 2];
 
 /// The values that a server stores for a SCRAM password.
 #[derive(Clone, PartialEq, Eq)]
@@ -37,6 +41,11 @@ impl ScramCredentials {
     /// One user's credential of one mechanism.
     pub fn get(&self, mechanism: i8, user: &str) -> Option<&Arc<ScramCredential>> {
         self.entries.get(&(mechanism, user.to_owned()))
+    }
+
+    /// The mechanisms for which a user has a credential.
+    pub fn mechanisms_of(&self, user: &str) -> impl Iterator<Item = i8> {
+        MECHANISMS.into_iter().filter(move |mechanism| self.get(*mechanism, user).is_some())
     }
 
     /// All credentials, ascending by mechanism, then user.
@@ -124,4 +133,13 @@ impl DelegationTokens {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<DelegationToken>)> {
         self.entries.iter().map(|(id, token)| (id.as_str(), token))
     }
+}
+
+/// The accounts whose open connections must close.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Revoked {
+    /// The users that have lost their last SCRAM credential, even if a later record has created them again.
+    pub users: BTreeSet<String>,
+    /// The ids of the tokens that were removed, or that expire earlier than their sessions may assume.
+    pub tokens: BTreeSet<String>,
 }

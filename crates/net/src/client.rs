@@ -5,6 +5,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use milena_security::sasl::Revocation;
 use tokio::sync::mpsc;
 
 use crate::accept::Accepted;
@@ -26,6 +27,8 @@ pub(crate) struct Client<S: Service> {
     pub(crate) stream: Stream,
     pub(crate) received: ReceiveBuffer,
     pub(crate) removal: Removal,
+    /// Only during a move. Otherwise its reactor watches it.
+    pub(crate) revocation: Option<Revocation>,
     pub(crate) admission: Arc<Admission>,
     _permit: Permit,
 }
@@ -44,7 +47,8 @@ impl<S: Service> Client<S> {
         let Accepted { socket: stream, peer, permit, removal, admission } = accepted;
         let state = Some(catch_panic(|| service.connect(&peer, user))?);
         let session = Session { peer, service, state };
-        Ok(Self { session, stream, received: ReceiveBuffer::default(), removal, admission, _permit: permit })
+        let received = ReceiveBuffer::default();
+        Ok(Self { session, stream, received, removal, revocation: None, admission, _permit: permit })
     }
 
     /// Completes a move to the calling reactor.

@@ -30,6 +30,7 @@ impl fmt::Display for CloseReason {
                 f.write_str("it has not authenticated within the limits of time and memory")
             }
             Self::Evicted(Eviction::ListenerRemoved) => f.write_str("its listener was removed"),
+            Self::Evicted(Eviction::Revoked) => f.write_str("its user or delegation token was revoked"),
             Self::Stopped | Self::Evicted(Eviction::Shutdown) => f.write_str("the server is shutting down"),
         }
     }

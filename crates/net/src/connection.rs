@@ -52,10 +52,11 @@ pub(crate) struct Connection<S: Service> {
 
 impl<S: Service> Connection<S> {
     /// Serves a client on the calling reactor until it closes or moves.
-    pub(crate) fn spawn(client: Client<S>, reactor: Rc<ReactorState>, move_queues: MoveQueues<S>) {
+    pub(crate) fn spawn(mut client: Client<S>, reactor: Rc<ReactorState>, move_queues: MoveQueues<S>) {
         let id = client.session.peer.id;
         // After the service has looked up the listener's security, which a removed listener no longer has.
         let (entry, registration) = reactor.register(id, client.removal.clone());
+        entry.replace_revocation(client.revocation.take());
         let mut connection = Self {
             registration,
             queue: ReplyQueue::new(),
@@ -81,7 +82,8 @@ impl<S: Service> Connection<S> {
     }
 
     #[cold]
-    fn move_to(self, destination: usize) {
+    fn move_to(mut self, destination: usize) {
+        self.client.revocation = self.entry.replace_revocation(None);
         drop(self.registration);
         if let Err(unsent) = self.move_queues[destination].send(Box::new(self.client)) {
             // That reactor has just begun to shut down.
@@ -396,7 +398,9 @@ impl<S: Service> Connection<S> {
 
     fn wake_up(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.entry.set_waker(cx.waker());
-        if let Some(eviction) = self.entry.eviction() {
+        if let Some(eviction) = self.entry.eviction()
+            && !self.replies_before(eviction)
+        {
             return Poll::Ready(CloseReason::Evicted(eviction));
         }
         if self.schedule.should_yield() {
@@ -440,7 +444,10 @@ impl<S: Service> Connection<S> {
             Ok(Poll::Ready(end)) => {
                 let Peer { remote, listener, .. } = &self.client.session.peer;
                 match &end {
-                    CloseReason::Requested(_) | CloseReason::Evicted(Eviction::Stalled | Eviction::Unauthenticated) => {
+                    CloseReason::Requested(_)
+                    | CloseReason::Evicted(Eviction::Stalled | Eviction::Unauthenticated | Eviction::Revoked)
+                        if !self.entry.is_close_logged.get() =>
+                    {
                         tracing::info!(peer = %remote, %listener, "connection ended: {end}");
                     }
                     _ => tracing::debug!(peer = %remote, %listener, "connection ended: {end}"),

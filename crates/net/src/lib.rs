@@ -52,6 +52,8 @@ mod replies;
 mod reply;
 /// Memory for the requests of replication while the receive memory is exhausted.
 mod reserve;
+/// The end of a connection whose login is revoked.
+mod revocation;
 /// The order in which a reactor's connections are served and send their replies.
 mod round;
 /// Starting and stopping.

@@ -228,6 +228,11 @@ impl ReplyQueue {
         !self.slots.is_empty()
     }
 
+    /// Whether replies are outstanding, and all their requests have a type that is `selected`.
+    pub(crate) fn awaits_only(&self, selected: impl Fn(u8) -> bool) -> bool {
+        self.has_outstanding() && self.slots.iter().all(|slot| slot.request_type.is_some_and(&selected))
+    }
+
     /// Whether every reply has been sent.
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty() && self.out.is_empty()

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use milena_security::sasl::Revocation;
 use tokio::sync::oneshot;
 
 use crate::admission::Admission;
@@ -157,6 +158,18 @@ impl<'a> Replies<'a> {
             entry.waits_for_login.set(false);
         });
         receiver
+    }
+
+    /// Closes the connection at the revocation of its new login, even if it is idle or replies are outstanding.
+    pub fn close_on(&mut self, revocation: Option<Revocation>) {
+        let (_, entry) = self.connection.expect("a login is served on its reactor");
+        entry.replace_revocation(revocation);
+    }
+
+    /// Notes that the service has logged the failed login for which it closes the connection.
+    pub fn mark_close_logged(&mut self) {
+        let (_, entry) = self.connection.expect("a login is served on its reactor");
+        entry.is_close_logged.set(true);
     }
 
     /// [Holds](Self::hold_until) the connection until `deadline`.

@@ -58,6 +58,11 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
+    /// Whether a request of this [type](Replies::set_request_type) can revoke its sender's login. Its reply is still sent.
+    fn may_revoke(&self, _request_type: u8) -> bool {
+        false
+    }
+
     /// Replies with these [errors](crate::Outgoing::note_error) are about to be sent.
     fn count_errors(&self, _errors: &ReplyErrors) {}
 

@@ -12,6 +12,7 @@ use milena_io::platform;
 use milena_metrics::{Collector, Distribution, Exposition, Histogram, Labels};
 use milena_runtime::Env;
 use milena_security::NodeSecurity;
+use milena_security::sasl::Revocation;
 use tokio::runtime::RuntimeMetrics;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -24,6 +25,7 @@ use crate::metrics::ReactorLoad;
 use crate::placement::{Balancer, Placement};
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::Reserves;
+use crate::revocation::RevocationWatch;
 use crate::stall::StallReports;
 use crate::unauthenticated::{Needs, UnauthenticatedMemory};
 
@@ -135,6 +137,8 @@ pub(crate) enum Eviction {
     /// The authentication timeout has passed, or unauthenticated connections need too much memory.
     Unauthenticated,
     ListenerRemoved,
+    /// The account that it has logged in with was revoked.
+    Revoked,
     /// The shutdown timeout has passed.
     Shutdown,
 }
@@ -162,6 +166,9 @@ pub(crate) struct ConnectionEntry {
     /// Its part of the memory limits before authentication.
     unauthenticated_needs: Cell<Needs>,
     removal: Option<Removal>,
+    revocation: RefCell<Option<RevocationWatch>>,
+    /// The service has logged why it closes the connection.
+    pub(crate) is_close_logged: Cell<bool>,
     eviction: Cell<Option<Eviction>>,
     waker: RefCell<Option<Waker>>,
 }
@@ -178,6 +185,12 @@ impl ConnectionEntry {
 
     pub(crate) fn eviction(&self) -> Option<Eviction> {
         self.eviction.get()
+    }
+
+    /// Evicts the connection at this revocation, and no longer at the previous one, which is returned.
+    pub(crate) fn replace_revocation(self: &Rc<Self>, revocation: Option<Revocation>) -> Option<Revocation> {
+        let watch = revocation.map(|it| RevocationWatch::spawn(it, self, |entry| entry.evict(Eviction::Revoked)));
+        self.revocation.replace(watch).map(|previous| previous.revocation.clone())
     }
 
     fn evict_if_listener_is_removed(&self) {

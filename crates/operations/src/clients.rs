@@ -42,6 +42,8 @@ pub enum Activity {
     Reads,
     /// ShareFetch.
     ReadsShared,
+    /// A failed login.
+    LogsIn,
 }
 
 impl Activity {
@@ -51,6 +53,7 @@ impl Activity {
             Self::Writes(_) => format!("writes acks={}", self.acks().unwrap_or_default()),
             Self::Reads => "reads".to_owned(),
             Self::ReadsShared => "reads (share)".to_owned(),
+            Self::LogsIn => "logs in".to_owned(),
         }
     }
 
@@ -60,7 +63,7 @@ impl Activity {
             Self::Writes(0) => Some("0"),
             Self::Writes(1) => Some("1"),
             Self::Writes(_) => Some("all"),
-            Self::Reads | Self::ReadsShared => None,
+            Self::Reads | Self::ReadsShared | Self::LogsIn => None,
         }
     }
 }
@@ -68,11 +71,11 @@ impl Activity {
 /// What distinguishes a row. Its texts are the client's own.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Client {
-    /// `None` for the failures at topics that are unknown or denied.
+    /// `None` for failed logins, and for the failures at topics that are unknown or denied.
     pub topic: Option<String>,
     /// What it does there.
     pub activity: Activity,
-    /// The principal's name.
+    /// The principal's name. Empty for a failed login that names no known user.
     pub user: String,
     /// The client id of the connection's first request.
     pub client_id: String,
@@ -80,6 +83,18 @@ pub struct Client {
     pub host: String,
     /// Its name and version, unless it has sent none.
     pub software: Option<String>,
+}
+
+impl Client {
+    /// Whether the row counts failed logins.
+    pub fn is_login(&self) -> bool {
+        self.activity == Activity::LogsIn
+    }
+
+    /// `None` for a failed login whose name the broker does not know, and so does not show.
+    pub fn known_user(&self) -> Option<&str> {
+        (!self.user.is_empty()).then_some(self.user.as_str())
+    }
 }
 
 /// The sums of a row, and the settings of its last request.
@@ -280,6 +295,7 @@ fn add(rows: &mut BTreeMap<Client, Usage>, report: &ClientReport<'_>) -> Coverag
         let activity = match ApiKey(row.api_key) {
             ApiKey::PRODUCE => Activity::Writes(row.acks),
             ApiKey::SHARE_FETCH => Activity::ReadsShared,
+            ApiKey::SASL_AUTHENTICATE => Activity::LogsIn,
             _ => Activity::Reads,
         };
         let client = Client {

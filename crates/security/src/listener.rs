@@ -13,7 +13,7 @@ use rustls::ClientConfig;
 use crate::certificate::Certificate;
 use crate::client::ClientSecurity;
 use crate::properties::{Properties, Protocol, SecurityError, read_file};
-use crate::sasl::{Login, SaslServer, ScramLookup};
+use crate::sasl::{Accounts, Login, SaslServer};
 use crate::store::{KEYSTORE, STORE_KEYS, Stores, TRUSTSTORE, key_setting};
 use crate::tls::{ServerTls, client_config};
 pub use roles::{CertificateProblem, Severity};
@@ -121,15 +121,17 @@ impl SecuredListener {
     ///
     /// # Errors
     /// The first setting that cannot be used. Only [`client`](Self::client) fails for the node's own login.
-    pub fn new(spec: ListenerSpec, node: &Properties, credentials: Arc<ScramLookup>) -> Result<Self, SecurityError> {
+    pub fn new(spec: ListenerSpec, node: &Properties, accounts: Arc<Accounts>) -> Result<Self, SecurityError> {
         let properties = spec.scope(node);
         properties.check_class("principal.builder.class", &["authenticator.DefaultKafkaPrincipalBuilder"])?;
         // Taken first, so that a change during the load causes another.
         let fingerprint = fingerprint(&properties);
         let tls = if spec.protocol.tls { spec.load_tls(&properties)? } else { Tls::default() };
-        let sasl = (spec.protocol.sasl && spec.accepts).then(|| SaslServer::new(&properties, &spec.name, credentials));
-        let sasl = sasl.transpose()?.map(Arc::new);
-        let login = spec.login(&properties, sasl.as_deref());
+        let sasl = (spec.protocol.sasl && spec.accepts).then(|| SaslServer::new(&properties, &spec.name, accounts));
+        let sasl = sasl.transpose()?;
+        let login = spec.login(&properties, sasl.as_ref());
+        let own_login = login.as_ref().ok().and_then(Option::as_deref);
+        let sasl = sasl.map(|server| Arc::new(server.with_own_login(own_login)));
         let source = Mutex::new(Source { properties, fingerprint, should_retry: false });
         Ok(Self { spec, sasl, login, tls: Mutex::new(tls), source })
     }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::client::ClientSecurity;
 use crate::listener::{ListenerSpec, SecuredListener, Target};
 use crate::properties::{Properties, Protocol, SecurityError};
-use crate::sasl::ScramLookup;
+use crate::sasl::{Accounts, ScramLookup, ScramName};
 
 type Entry = (ListenerSpec, Result<Arc<SecuredListener>, SecurityError>);
 
@@ -16,7 +16,7 @@ type Entry = (ListenerSpec, Result<Arc<SecuredListener>, SecurityError>);
 #[derive(Default)]
 pub struct NodeSecurity {
     listeners: Mutex<Vec<Entry>>,
-    credentials: Arc<Mutex<Option<Box<ScramLookup>>>>,
+    accounts: Arc<Accounts>,
     /// The newest settings of a reload, because a listener may be inserted later with older ones. Locked during a reload.
     latest: Mutex<Option<Properties>>,
 }
@@ -37,9 +37,7 @@ impl NodeSecurity {
     }
 
     fn load(&self, spec: ListenerSpec, properties: &Properties) -> Result<Arc<SecuredListener>, SecurityError> {
-        let current = Arc::clone(&self.credentials);
-        let lookup: Arc<ScramLookup> = Arc::new(move |mechanism, user| current.lock().as_ref()?(mechanism, user));
-        SecuredListener::new(spec, properties, lookup).map(Arc::new)
+        SecuredListener::new(spec, properties, Arc::clone(&self.accounts)).map(Arc::new)
     }
 
     /// Loads a listener in place of one with its name. Open connections keep the old one.
@@ -86,7 +84,12 @@ impl NodeSecurity {
 
     /// Replaces the SCRAM credentials. There are none at first.
     pub fn set_credentials(&self, lookup: Box<ScramLookup>) {
-        *self.credentials.lock() = Some(lookup);
+        self.accounts.set(lookup);
+    }
+
+    /// Ends the sessions of an account, and its logins in progress. The credentials must have been replaced before.
+    pub fn revoke(&self, name: ScramName<'_>) {
+        self.accounts.revoke(name);
     }
 
     /// Checks new settings of the node, for the listeners whose stores the `changed` keys belong to.

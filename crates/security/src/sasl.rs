@@ -1,5 +1,6 @@
 //! The SASL mechanisms PLAIN (RFC 4616), SCRAM (RFC 5802), OAUTHBEARER (RFC 7628) and GSSAPI (RFC 4752), for both sides.
 
+mod accounts;
 mod client;
 mod delegation;
 mod jaas;
@@ -10,6 +11,7 @@ mod server;
 
 use std::fmt;
 
+pub use accounts::{Accounts, Revocation};
 pub use client::{ClientExchange, Login};
 pub use delegation::{TokenSecret, token_password};
 pub(crate) use oauth::is_token_setting;

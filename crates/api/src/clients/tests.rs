@@ -4,15 +4,23 @@ use super::*;
 
 const DAY: Duration = RETENTION;
 
-fn connect(clients: &Arc<Clients>, client_id: &str) -> Connection {
-    let identity = Identity {
-        user: "u".into(),
+fn identity(user: &str, client_id: &str) -> Identity {
+    Identity {
+        user: user.into(),
         client_id: client_id.into(),
         host: [127, 0, 0, 1].into(),
         software: "".into(),
         listener: "L".into(),
-    };
-    Connection::new(clients, identity)
+    }
+}
+
+fn connect(clients: &Arc<Clients>, client_id: &str) -> Connection {
+    Connection::new(clients, identity("u", client_id))
+}
+
+fn failed_login(user: &str, client_id: &str) -> FailedLogin<'static> {
+    let error = ErrorCode::SASL_AUTHENTICATION_FAILED;
+    FailedLogin { identity: identity(user, client_id), mechanism: Some("SCRAM-SHA-512"), error, reason: &"" }
 }
 
 fn topic(number: u128) -> Use {
@@ -93,4 +101,42 @@ fn open_rows_beyond_the_limits_are_dropped_and_counted() {
     assert!((20_000..30_000).contains(&listed), "{listed} connections");
     drop(open);
     assert!(read(&connect(&clients, "later"), 0));
+}
+
+#[test]
+fn a_flood_of_failed_logins_displaces_no_row_of_another_user() {
+    let clients = Arc::<Clients>::default();
+    read(&connect(&clients, "closed"), 0);
+    clients.login_failed(&failed_login("alice", "a"));
+    for number in 0..50_000 {
+        clients.login_failed(&failed_login(["", "admin"][number % 2], &format!("{number:0256}")));
+    }
+    clients.login_failed(&failed_login("alice", "a"));
+
+    let errors =
+        |user: &str| Vec::from_iter(clients.rows(|(_, it)| *it.user == *user).values().map(|usage| usage.errors));
+    assert_eq!([errors("u"), errors("alice")], [[0], [2]]);
+    assert_eq!([errors(""), errors("admin")], [[1; logins::MAX_ROWS_PER_USER]; 2]);
+    assert_eq!(clients.dropped_rows(), 0);
+}
+
+#[test]
+fn each_user_has_its_own_lines_and_the_next_one_counts_those_left_out() {
+    let mut failures = FailedLogins::default();
+    let start = Instant::now();
+    let lines = (0..100).filter_map(|_| failures.add(&failed_login("", "a"), 0, start)).count();
+    assert_eq!(lines, logins::MAX_LINES_PER_USER as usize);
+
+    assert_eq!(failures.add(&failed_login("alice", "a"), 0, start), Some(0));
+    assert_eq!(failures.add(&failed_login("", "a"), 0, start + logins::LOG_INTERVAL), Some(100 - lines as u64));
+}
+
+#[test]
+fn a_client_that_falls_back_to_another_mechanism_is_not_failing() {
+    let clients = Clients::default();
+    clients.login_failed(&failed_login("alice", "a"));
+    for (client_id, mechanism, rows) in [("a", "SCRAM-SHA-512", 1), ("b", "PLAIN", 1), ("a", "PLAIN", 0)] {
+        clients.login_succeeded(&identity("alice", client_id), mechanism);
+        assert_eq!(clients.rows(|_| true).len(), rows, "{client_id} {mechanism}");
+    }
 }

@@ -15,6 +15,8 @@ pub enum Activity {
     Reads,
     /// ShareFetch.
     ReadsShared,
+    /// A failed login, which has no topic.
+    LogsIn,
 }
 
 /// How a producer has written a batch.

@@ -72,6 +72,11 @@ impl GuardedMetadata {
         self.0.wait_until(|image| image.topics().get(name).is_some_and(|it| [it.id, Uuid::ZERO].contains(&id))).await;
     }
 
+    /// Waits until a delegation token that the controller has created is visible.
+    pub(crate) async fn await_token(&self, id: &str) {
+        self.0.wait_until(|image| image.delegation_tokens().get(id).is_some()).await;
+    }
+
     /// Waits until all metadata records below `end` are visible.
     pub(crate) async fn await_offset(&self, end: Offset) {
         self.0.wait_until(|image| image.provenance().end_offset() >= end).await;

@@ -76,7 +76,7 @@ impl Admin {
         self.alter_credential(AlterUserScramCredentialsRequest { upsertions: vec![upsertion], deletions: vec![] }).await
     }
 
-    /// Deletes a credential. The user's open connections stay.
+    /// Deletes a credential. If it is the user's last, Milena closes the user's connections and removes its delegation tokens.
     ///
     /// # Errors
     /// RESOURCE_NOT_FOUND if there is no such credential.

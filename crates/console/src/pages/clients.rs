@@ -22,8 +22,12 @@ struct ClientsPage<'a> {
     pager: Pager,
 }
 
-/// How a producer writes, or the version of a consumer's requests.
-fn details(usage: &Usage) -> String {
+/// How a producer writes, the version of a consumer's requests, or the listener of a failed login.
+fn details(client: &Client, usage: &Usage) -> String {
+    if client.is_login() {
+        return format!("on {}", usage.listener);
+    }
+
     let mut parts = Vec::from_iter(usage.codec.map(|codec| format!("compression {}", codec.name())));
     parts.extend(usage.is_idempotent.then(|| "idempotent".to_owned()));
     parts.extend(usage.is_transactional.then(|| "transactional".to_owned()));

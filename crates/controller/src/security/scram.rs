@@ -14,6 +14,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_security::sasl::ScramMechanism;
 
+use super::tokens;
 use crate::error::ApiError;
 use crate::limits::MAX_RECORDS;
 use crate::view::{Records, View};
@@ -23,7 +24,8 @@ const MAX_ITERATIONS: i32 = *ScramMechanism::ITERATIONS.end();
 
 type Outcome = Result<MetadataRecord<'static>, ApiError>;
 
-/// Handles an AlterUserScramCredentials request. A user may occur once, and gets one result.
+/// Handles an AlterUserScramCredentials request. A user may occur once, and gets one result. With its last credential,
+/// a user loses its delegation tokens.
 pub(crate) fn alter_user_scram_credentials<'a>(
     view: View<'_>,
     request: &AlterUserScramCredentialsRequest<'a>,
@@ -62,9 +64,21 @@ pub(crate) fn alter_user_scram_credentials<'a>(
         results.push(AlterUserScramCredentialsResult { user, error_code: error.code.0, error_message: error.message });
     }
 
+    let removals = tokens::remove_held_by(view, &deleted_users(view, &records));
+    records.extend(removals);
+
     // Kafka lists the failures last.
     results.sort_by_key(|result| result.error_code != ErrorCode::NONE.0);
     Ok((records, AlterUserScramCredentialsResponse { results, ..Default::default() }))
+}
+
+/// The users whose last credential these records remove.
+fn deleted_users<'r>(view: View<'_>, records: &'r Records) -> Vec<&'r str> {
+    let removed = records.iter().filter_map(|record| match record {
+        MetadataRecord::RemoveUserScramCredential(removal) => Some(&*removal.name),
+        _ => None,
+    });
+    removed.filter(|user| view.image.scram().mechanisms_of(user).count() == 1).collect()
 }
 
 fn delete(view: View<'_>, &ScramCredentialDeletion { ref name, mechanism }: &ScramCredentialDeletion<'_>) -> Outcome {

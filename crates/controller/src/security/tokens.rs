@@ -1,14 +1,16 @@
 //! Creates, renews and expires delegation tokens (KIP-48, KIP-373). The listener has checked that the connection may use
 //! these APIs.
 
+use std::collections::BTreeSet;
+
 use milena_io::Rng;
 use milena_metadata::DelegationToken;
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RemoveDelegationTokenRecord, RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 };
+use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_security::sasl::TokenSecret;
 
 use crate::guarded::{GuardedRecords, GuardedView, KnownToken};
@@ -144,10 +146,24 @@ impl<'a> Tokens<'a> {
 /// The records that remove some or all of the expired tokens.
 pub(crate) fn remove_expired(view: View<'_>, now_ms: i64) -> Records {
     let expired = view.image.delegation_tokens().iter().filter(|(_, token)| token.expires_at() < now_ms);
-    expired
-        .take(MAX_REMOVALS)
-        .map(|(id, _)| RemoveDelegationTokenRecord { token_id: id.to_owned().into() }.into())
-        .collect()
+    expired.take(MAX_REMOVALS).map(|(id, _)| removal(id)).collect()
+}
+
+/// The records that remove the tokens of deleted users. That includes those that they have requested for other owners,
+/// because they know the secrets.
+pub(crate) fn remove_held_by(view: View<'_>, users: &[&str]) -> Records {
+    if users.is_empty() {
+        return Records::new();
+    }
+
+    let principals = BTreeSet::from_iter(users.iter().map(|user| principal_text(("User", user))));
+    let tokens = view.work.scan(view.image.delegation_tokens().iter());
+    let held = tokens.filter(|(_, token)| principals.contains(&token.owner) || principals.contains(&token.requester));
+    held.map(|(id, _)| removal(id)).collect()
+}
+
+fn removal(id: &str) -> MetadataRecord<'static> {
+    RemoveDelegationTokenRecord { token_id: id.to_owned().into() }.into()
 }
 
 #[cfg(test)]

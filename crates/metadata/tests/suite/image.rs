@@ -379,6 +379,37 @@ fn entries_can_be_removed() {
 }
 
 #[test]
+fn a_user_is_revoked_with_its_last_credential_even_if_the_same_commit_creates_it_again() {
+    let remove = |mechanism| RemoveUserScramCredentialRecord { name: "u".into(), mechanism }.into();
+    let second = || UserScramCredentialRecord { name: "u".into(), mechanism: 2, ..Default::default() }.into();
+    let revoked = |records: &[MetadataRecord<'_>]| {
+        let (image, delta) = apply(&full(), records);
+        [delta, Delta::between(&full(), &image)].map(|delta| delta.revoked.users.contains("u"))
+    };
+
+    assert_eq!(revoked(&[scram("u")]), [false, false]);
+    assert_eq!(revoked(&[second(), remove(1)]), [false, false]);
+    assert_eq!(revoked(&[second(), remove(1), remove(2)]), [true, true]);
+    assert_eq!(revoked(&[remove(1), scram("u")]), [true, false]);
+}
+
+#[test]
+fn a_token_is_revoked_by_its_removal_and_by_an_earlier_expiry() {
+    let revoked = |record: MetadataRecord<'_>| {
+        let (image, delta) = apply(&full(), &[record]);
+        assert_eq!(Delta::between(&full(), &image).revoked, delta.revoked);
+        delta.revoked.tokens.contains("t")
+    };
+    let expiring = |expiration_timestamp| {
+        DelegationTokenRecord { token_id: "t".into(), max_timestamp: 3, expiration_timestamp, ..Default::default() }
+            .into()
+    };
+
+    assert_eq!([1, 2, 3].map(|at| revoked(expiring(at))), [true, false, false]);
+    assert!(revoked(RemoveDelegationTokenRecord { token_id: "t".into() }.into()));
+}
+
+#[test]
 fn records_that_contradict_the_image_are_rejected() {
     let image = full();
     assert_eq!(

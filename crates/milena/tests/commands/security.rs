@@ -1,11 +1,13 @@
 //! Nodes and commands with TLS and SASL.
 
 mod clusters;
+mod failed_logins;
 mod kcat;
 mod listeners;
 mod mirrors;
 mod msk;
 mod registry;
+mod revocation;
 mod sasl_states;
 mod secrets;
 mod setup;

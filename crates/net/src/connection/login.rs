@@ -1,4 +1,4 @@
-//! The limits of a connection that has not authenticated, and its wait for a `login` thread.
+//! The limits of a connection that has not authenticated, its wait for a `login` thread, and the revocation of its login.
 
 use std::task::{Context, Poll, ready};
 
@@ -7,6 +7,7 @@ use crate::Service;
 use crate::close_reason::CloseReason;
 use crate::frames::{FrameState, PREFIX_BYTES};
 use crate::reserve::Allowance;
+use crate::state::Eviction;
 use crate::unauthenticated::{MAX_WAITING_BYTES, Needs};
 
 impl<S: Service> Connection<S> {
@@ -41,6 +42,21 @@ impl<S: Service> Connection<S> {
             _ => Needs { waiting: 0, other: received.held() },
         };
         self.reactor.claim_unauthenticated(self.client.session.peer.id, &self.entry, needs);
+    }
+
+    /// Whether the connection closes only after its outstanding replies, which is so for a user that has deleted itself. No
+    /// further frame is served then.
+    #[cold]
+    pub(super) fn replies_before(&mut self, eviction: Eviction) -> bool {
+        let service = &self.client.session.service;
+        if eviction != Eviction::Revoked || !self.queue.awaits_only(|request_type| service.may_revoke(request_type)) {
+            return false;
+        }
+
+        if !self.queue.is_shut() {
+            self.queue.close(CloseReason::Evicted(eviction).to_string().into());
+        }
+        true
     }
 
     /// Completes if the peer leaves while its login waits for its turn.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_config::dynamic::{is_security, listener_base};
 use milena_controller::with_overrides;
-use milena_metadata::{ConfigMap, ConfigResource, Image, Update};
+use milena_metadata::{ConfigMap, ConfigResource, Image, Revoked, Update};
 use milena_quorum::MetadataLog;
 use milena_runtime::{Env, Fatal, Task};
 use milena_security::sasl::{ScramAccount, ScramCredential, ScramName, TokenSecret};
@@ -26,6 +26,8 @@ pub(super) struct SecurityUpdater {
     /// False for the only voter, whose log is complete and whose broker may open listeners before the first round.
     may_start_behind: bool,
     has_caught_up: bool,
+    /// The image whose credentials are valid until the log has caught up.
+    unconfirmed: Option<Image>,
     /// The dynamic TLS and SASL settings that were applied last.
     dynamic: ConfigMap,
     /// `None` while all listeners are PLAINTEXT. Ends when it is dropped.
@@ -39,6 +41,7 @@ impl SecurityUpdater {
             config: config.clone(),
             may_start_behind: !log.is_only_voter(),
             has_caught_up: false,
+            unconfirmed: None,
             dynamic: ConfigMap::new(),
             watcher: None,
         };
@@ -51,6 +54,7 @@ impl SecurityUpdater {
         updater.set_credentials(&image);
         updater.restore(&image)?;
         updater.check_certificates(&image)?;
+        updater.unconfirmed = Some(image);
         log_warnings(env);
         Ok(updater)
     }
@@ -105,6 +109,11 @@ impl SecurityUpdater {
             }
         }
         self.set_credentials(log.image());
+        let missed = self.unconfirmed.take().map(|unconfirmed| Revoked::between(&unconfirmed, log.image()));
+        for revoked in missed.iter().chain(updates.iter().map(|update| &update.loaded.delta.revoked)) {
+            self.revoke(revoked);
+        }
+
         if is_first && self.may_start_behind && self.dynamic != self.dynamic_in(log.image()) {
             if let Err(error) = self.restore(log.image()) {
                 self.env.fatal().report(Fatal::Quorum { reason: error.to_string() });
@@ -139,6 +148,13 @@ impl SecurityUpdater {
         let mut own = own.map(|own| ConfigMap::clone(own)).unwrap_or_default();
         own.retain(|key, _| is_security(listener_base(key).unwrap_or(key)));
         own
+    }
+
+    fn revoke(&self, Revoked { users, tokens }: &Revoked) {
+        let users = users.iter().map(|user| ScramName::User(user));
+        for name in users.chain(tokens.iter().map(|id| ScramName::Token(id))) {
+            self.env.security().revoke(name);
+        }
     }
 
     fn set_credentials(&self, image: &Image) {

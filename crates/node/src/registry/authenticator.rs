@@ -6,8 +6,10 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_api::Principal;
+use milena_api::clients::{Clients, FailedLogin, Identity, cut};
 use milena_audit::Actor;
-use milena_http::{Connection, Request, header};
+use milena_http::{Connection, Peer, Request, header};
+use milena_protocol::ErrorCode;
 use milena_registry::ApiError;
 use milena_runtime::{Env, ThreadPool};
 use milena_security::sasl::{SaslError, SaslServer};
@@ -22,6 +24,7 @@ const UNAVAILABLE: u32 = 503;
 pub(super) struct Authenticator {
     access: RegistryAccess,
     security: Arc<NodeSecurity>,
+    clients: Arc<Clients>,
     /// Hashes SCRAM passwords, so that wrong ones do not delay the clients that are already known.
     hasher: ThreadPool,
 }
@@ -35,8 +38,8 @@ struct Methods {
 }
 
 impl Authenticator {
-    pub(super) fn new(access: RegistryAccess, env: &Env) -> Self {
-        Self { access, security: Arc::clone(env.security()), hasher: env.pool("registry-login", 1) }
+    pub(super) fn new(access: RegistryAccess, clients: Arc<Clients>, env: &Env) -> Self {
+        Self { access, security: Arc::clone(env.security()), clients, hasher: env.pool("registry-login", 1) }
     }
 
     pub(super) async fn principal(&self, request: &Request, actor: Option<&Actor>) -> Result<Principal, ApiError> {
@@ -54,7 +57,7 @@ impl Authenticator {
         // The delay includes the hashing, so that it does not show whether a user exists.
         let started = Instant::now();
         let user = if scheme.eq_ignore_ascii_case("Basic") {
-            let user = self.password_user(methods.passwords, credentials).await;
+            let user = self.password_user(methods.passwords.clone(), credentials).await;
             user.ok_or_else(|| unauthorized("invalid user name or password"))
         } else if scheme.eq_ignore_ascii_case("Bearer") {
             token_user(&methods.tokens, credentials)
@@ -64,9 +67,27 @@ impl Authenticator {
         if let Err(error) = &user {
             // Before the delay, during which the client may leave.
             audit_failure(request, actor, error);
+            self.list_failure(request, &methods.passwords, error);
             sleep_until(started + delay).await;
         }
         user.map(Principal::user)
+    }
+
+    /// Records rejected credentials in the node's log and in the list of clients.
+    fn list_failure(&self, request: &Request, servers: &[Arc<SaslServer>], error: &ApiError) {
+        let (name, mechanism) = claimed_name_and_scheme(request);
+        let user = servers.iter().find_map(|sasl| sasl.known_user(&name)).unwrap_or_default();
+        let peer = request.extensions().get::<Peer>().expect("the server adds the peer to every request");
+        let identity = Identity {
+            user: cut(&user).into(),
+            client_id: "".into(),
+            host: peer.address.ip().to_canonical(),
+            software: "".into(),
+            listener: "registry".into(),
+        };
+
+        let code = ErrorCode::SASL_AUTHENTICATION_FAILED;
+        self.clients.login_failed(&FailedLogin { identity, mechanism, error: code, reason: &error.message });
     }
 
     fn methods(&self) -> Methods {
@@ -118,10 +139,16 @@ fn name_and_password(credentials: &str) -> Option<(String, String)> {
 
 fn audit_failure(request: &Request, actor: Option<&Actor>, error: &ApiError) {
     let Some(actor) = actor else { return };
+    let (name, scheme) = claimed_name_and_scheme(request);
+    actor.login_failed(&name, scheme, &error.message);
+}
+
+/// The name is empty unless the scheme is Basic.
+fn claimed_name_and_scheme(request: &Request) -> (String, Option<&'static str>) {
     let (scheme, credentials) = authorization(request).unwrap_or_default();
     let scheme = ["Basic", "Bearer"].into_iter().find(|known| known.eq_ignore_ascii_case(scheme));
     let (name, _) = name_and_password(credentials).filter(|_| scheme == Some("Basic")).unwrap_or_default();
-    actor.login_failed(&name, scheme, &error.message);
+    (name, scheme)
 }
 
 fn token_user(servers: &[Arc<SaslServer>], token: &str) -> Result<String, ApiError> {

@@ -28,7 +28,8 @@ struct Service {
 pub(crate) fn handler(store: Arc<Store>, access: RegistryAccess, policies: Arc<Policies>, env: &Env) -> Handler {
     store.serve();
     let audited_writes = Arc::new(Semaphore::new(audit::MAX_WRITES));
-    let service = Arc::new(Service { store, authenticator: Authenticator::new(access, env), policies, audited_writes });
+    let authenticator = Authenticator::new(access, Arc::clone(&policies.clients), env);
+    let service = Arc::new(Service { store, authenticator, policies, audited_writes });
     Arc::new(move |request| {
         let service = Arc::clone(&service);
         Box::pin(async move { encode(service.serve(&request).await.unwrap_or_else(Response::from)) })

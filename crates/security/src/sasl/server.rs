@@ -15,7 +15,7 @@ use super::delegation::{self, KeyCache, LazyKeys};
 use super::kerberos::{Accepted, Acceptor};
 use super::oauth::{self, UnsecuredValidator, Validator};
 use super::scram::{ScramCredential, ScramMechanism, attributes, unescape};
-use super::{Mechanism, SaslError, jaas, unusable_default};
+use super::{Accounts, Login, Mechanism, Revocation, SaslError, jaas, unusable_default};
 use crate::properties::{Properties, SecurityError};
 
 /// Limit on a SCRAM message, part of which is kept until the next one arrives.
@@ -58,7 +58,9 @@ pub struct SaslServer {
     mechanisms: Vec<(Mechanism, Option<Duration>)>,
     /// Hashes of the PLAIN passwords, so that the time of a comparison does not show their length.
     passwords: BTreeMap<String, Vec<u8>>,
-    credentials: Arc<ScramLookup>,
+    accounts: Arc<Accounts>,
+    /// The SCRAM user with which this node logs in at the same listener of other nodes.
+    own_user: Option<String>,
     token_keys: KeyCache,
     verified: http::VerifiedPasswords,
     validator: Option<Validator>,
@@ -73,6 +75,10 @@ pub struct ServerExchange {
     pub mechanism: Mechanism,
     /// The user or the token id in a well-formed message of PLAIN or SCRAM, whether it is authentic or not.
     pub claimed_name: String,
+    /// After a failed step, the [known user](SaslServer::known_user) of that name.
+    pub known_user: Option<String>,
+    /// Ends the session. Only a SCRAM user and a delegation token have one, and the nodes' own user has none.
+    pub revocation: Option<Revocation>,
     /// When the delegation token expires, if the client uses one.
     token_expiry: Option<Instant>,
     lifetime: Option<Duration>,
@@ -122,18 +128,15 @@ pub enum Step {
 }
 
 impl SaslServer {
-    pub(crate) fn new(
-        properties: &Properties,
-        listener: &str,
-        credentials: Arc<ScramLookup>,
-    ) -> Result<Self, SecurityError> {
+    pub(crate) fn new(properties: &Properties, listener: &str, accounts: Arc<Accounts>) -> Result<Self, SecurityError> {
         const ENABLED: &str = "sasl.enabled.mechanisms";
         let mut server = Self {
             max_frame_bytes: properties.number("sasl.server.max.receive.size", 512 << 10)?,
             failure_delay: Duration::from_millis(properties.number("connection.failed.authentication.delay.ms", 100)?),
             mechanisms: Vec::new(),
             passwords: BTreeMap::new(),
-            credentials,
+            accounts,
+            own_user: None,
             token_keys: KeyCache::default(),
             verified: http::VerifiedPasswords::default(),
             validator: None,
@@ -149,6 +152,12 @@ impl SaslServer {
             enabled.map_err(|cause| unusable_default(properties, ENABLED, &cause))?;
         }
         Ok(server)
+    }
+
+    /// Spares the connections of the node's own user from a revocation, which would stop replication and the quorum.
+    pub(crate) fn with_own_login(self, login: Option<&Login>) -> Self {
+        let login = login.filter(|login| matches!(login.mechanism, Mechanism::Scram(_)));
+        Self { own_user: login.and_then(Login::user_and_password).map(|(user, _)| user.to_owned()), ..self }
     }
 
     fn enable(&mut self, mechanism: Mechanism, properties: &Properties, listener: &str) -> Result<(), SecurityError> {
@@ -216,6 +225,8 @@ impl SaslServer {
         Some(ServerExchange {
             mechanism,
             claimed_name: String::new(),
+            known_user: None,
+            revocation: None,
             lifetime,
             challenge: None,
             rejection: None,
@@ -229,7 +240,35 @@ impl SaslServer {
     /// # Errors
     /// [`SaslError`], which ends the exchange.
     pub fn step(&self, exchange: &mut ServerExchange, message: &[u8]) -> Result<Step, SaslError> {
+        let step = self.evaluate(exchange, message);
+        if step.is_err() {
+            exchange.known_user = self.known_user(&exchange.claimed_name);
+        }
+        step
+    }
+
+    /// The PLAIN or SCRAM user of this name, or the owner of the token with this id. Any other name may be a password in the
+    /// wrong field, and must not be shown.
+    pub fn known_user(&self, name: &str) -> Option<String> {
+        let is_user = self.passwords.contains_key(name)
+            || ScramMechanism::ALL.into_iter().any(|scram| self.accounts.find(scram, ScramName::User(name)).is_some());
+        if is_user {
+            return Some(name.to_owned());
+        }
+
+        // A token is valid for both mechanisms.
+        match self.accounts.find(ScramMechanism::Sha256, ScramName::Token(name))? {
+            ScramAccount::Token { owner, .. } => Some(owner),
+            ScramAccount::User(_) => None,
+        }
+    }
+
+    fn evaluate(&self, exchange: &mut ServerExchange, message: &[u8]) -> Result<Step, SaslError> {
         let invalid = SaslError::Credentials(exchange.mechanism);
+        if exchange.revocation.as_ref().is_some_and(Revocation::has_happened) {
+            return Err(invalid);
+        }
+
         let text = || str::from_utf8(message).map_err(|_| invalid.clone());
         let (token, user) = match (exchange.mechanism, exchange.challenge.take()) {
             (Mechanism::Plain, _) => {
@@ -327,8 +366,12 @@ impl SaslServer {
         let is_token = bare.split(',').any(|part| part.eq_ignore_ascii_case("tokenauth=true"));
         let id = unescape(name).ok_or_else(invalid)?;
         exchange.claimed_name.clone_from(&id);
-        let account = (self.credentials)(scram, if is_token { ScramName::Token(&id) } else { ScramName::User(&id) });
-        let (user, keys, salt, iterations) = match account.ok_or_else(invalid)? {
+
+        let account_name = if is_token { ScramName::Token(&id) } else { ScramName::User(&id) };
+        let (account, revocation) = self.accounts.watch(scram, account_name).ok_or_else(invalid)?;
+        exchange.revocation = (is_token || self.own_user.as_ref() != Some(&id)).then_some(revocation);
+
+        let (user, keys, salt, iterations) = match account {
             ScramAccount::User(ScramCredential { salt, stored_key, server_key, iterations }) => {
                 (id, delegation::lazy(|| (stored_key, server_key)), salt, iterations)
             }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_acl::{Operation, ResourceType};
 use milena_api::{
@@ -20,13 +21,15 @@ use milena_protocol::messages::{
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use milena_protocol::{ApiKey, ErrorCode};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader};
+use tokio::time::timeout;
 
 use super::forwarded::forward_response;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::guarded::{GuardedImage, GuardedMetadata};
 
-pub(in crate::handlers) const CREATE: Api<Arc<Forwarder>> = forwarded(ApiKey::CREATE_DELEGATION_TOKEN, 3);
+pub(in crate::handlers) const CREATE: Api<(Arc<Forwarder>, GuardedMetadata)> =
+    Api::forwarded(ApiKey::CREATE_DELEGATION_TOKEN, 1..=3, Handler::Later(create));
 pub(in crate::handlers) const RENEW: Api<Arc<Forwarder>> = forwarded(ApiKey::RENEW_DELEGATION_TOKEN, 2);
 pub(in crate::handlers) const EXPIRE: Api<Arc<Forwarder>> = forwarded(ApiKey::EXPIRE_DELEGATION_TOKEN, 2);
 pub(in crate::handlers) const DESCRIBE: Api<GuardedMetadata> = Api::per_resource(
@@ -42,9 +45,29 @@ pub(in crate::handlers) const DESCRIBE: Api<GuardedMetadata> = Api::per_resource
 const NOT_ALLOWED: ErrorCode = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
 /// The timestamps in the response to a rejected request.
 const NO_TIME: i64 = -1;
+/// Limit on the wait for a new token. This broker may lag, or the token may already be removed.
+const NEW_TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 const fn forwarded(key: ApiKey, newest: i16) -> Api<Arc<Forwarder>> {
     Api::forwarded(key, 1..=newest, Handler::Later(forward))
+}
+
+fn create(request: OwnedRequest, (forwarder, metadata): (Arc<Forwarder>, GuardedMetadata)) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        if let Some(rejection) = reject_creation(&call)? {
+            return Ok(rejection);
+        }
+        let body = forwarder.forward(&call, RequestKind::Write).await?;
+
+        // The controller may have deleted the sender just before. Once this broker has the token, it has applied that
+        // deletion too, which closes the connection before it gets the secret.
+        let created = CreateDelegationTokenResponse::decode(&mut Reader::new(&body), call.header.version);
+        if let Some(created) = created.ok().filter(|it| it.error_code == ErrorCode::NONE.0) {
+            _ = timeout(NEW_TOKEN_TIMEOUT, metadata.await_token(&created.token_id)).await;
+        }
+        forward_response::<CreateDelegationTokenResponse<'_>>(&call, &body)
+    })
 }
 
 fn forward(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
@@ -55,7 +78,6 @@ fn forward(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
         }
         let body = forwarder.forward(&call, RequestKind::Write).await?;
         match call.header.key {
-            ApiKey::CREATE_DELEGATION_TOKEN => forward_response::<CreateDelegationTokenResponse<'_>>(&call, &body),
             ApiKey::RENEW_DELEGATION_TOKEN => forward_response::<RenewDelegationTokenResponse>(&call, &body),
             _ => forward_response::<ExpireDelegationTokenResponse>(&call, &body),
         }

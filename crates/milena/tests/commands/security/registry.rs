@@ -87,6 +87,19 @@ fn every_request_needs_a_current_password() {
 }
 
 #[test]
+fn a_rejected_password_is_among_the_failing_clients() {
+    let node = Secured::start("SASL_SSL", SASL);
+    for login in ["", "bob:a-secret", "a-secret:admin"] {
+        node.expect(login, "GET /", 401);
+    }
+
+    let admin = node.files.login("SCRAM-SHA-512", "admin", "a-secret");
+    let listed = nodes::run_json(&node.server, &format!("client list --failing {admin}"));
+    let rows = listed["clients"].as_array().unwrap().iter().filter(|row| row["listener"] == "registry");
+    assert_eq!(Value::from_iter(rows.map(|row| json!([row["user"], row["errors"]]))), json!([[null, 1], ["bob", 1]]));
+}
+
+#[test]
 fn a_signed_token_logs_in() {
     const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
     let settings = format!(

@@ -56,7 +56,7 @@ impl SaslServer {
     fn accounts(&self, name: ScramName<'_>) -> impl Iterator<Item = (ScramMechanism, ScramAccount)> {
         self.mechanisms().filter_map(move |mechanism| {
             let Mechanism::Scram(scram) = mechanism else { return None };
-            Some((scram, (self.credentials)(scram, name)?))
+            Some((scram, self.accounts.find(scram, name)?))
         })
     }
 }

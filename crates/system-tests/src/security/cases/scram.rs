@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::Procedures;
 use super::context::Context;
 use crate::security::admin::scram_upsertion;
+use crate::security::connection::if_closed;
 use crate::security::responses::{brief, items, merge, text};
 use crate::security::sasl::{SCRAM_256, SCRAM_512, login};
 
@@ -42,7 +43,13 @@ fn deleted(cx: &mut Context<'_>) -> Result<Value> {
     let user = login(SCRAM_256, &cx.prefix);
     cx.admin.add_scram_user(&user)?;
     let mut open = cx.connect()?.logged_in(&user)?;
-    Ok(json!([delete_sha_256(cx)?, [login_error(cx, &user)?], open.principal()?, open.log_in(&user)?, describe(cx)?]))
+    Ok(json!([
+        delete_sha_256(cx)?,
+        [login_error(cx, &user)?],
+        if_closed("closed", open.principal())?,
+        if_closed("closed", open.log_in(&user))?,
+        describe(cx)?
+    ]))
 }
 
 fn describe_all(cx: &mut Context<'_>) -> Result<Value> {

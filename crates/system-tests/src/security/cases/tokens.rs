@@ -79,7 +79,7 @@ fn expired_by_request(cx: &mut Context<'_>) -> Result<Value> {
     let login = token_login(SCRAM_256, &create(cx)?);
     let (mut open, mut owner) = (cx.connect()?.logged_in(&login)?, cx.log_in()?);
     cx.request("ExpireDelegationToken")?.send(&mut owner)?;
-    Ok(json!([try_login(cx, &login)?, open.principal()?, api_error(cx, "Renew", &mut owner)?]))
+    Ok(json!([try_login(cx, &login)?, if_closed("closed", open.principal())?, api_error(cx, "Renew", &mut owner)?]))
 }
 
 fn expired_by_time(cx: &mut Context<'_>) -> Result<Value> {

@@ -77,6 +77,7 @@ fn row<'r>(identity: &'r Identity, topic: &'r str, activity: Activity, usage: &U
         Activity::WritesAcks1 => (ApiKey::PRODUCE, 1),
         Activity::Reads => (ApiKey::FETCH, 0),
         Activity::ReadsShared => (ApiKey::SHARE_FETCH, 0),
+        Activity::LogsIn => (ApiKey::SASL_AUTHENTICATE, 0),
     };
     let attributes = usage.batch_kind.map(|kind| i16::from(kind.attributes));
     let age_ms = |seconds: u32| now.saturating_sub(Duration::from_secs(seconds.into())).as_millis() as i64;
