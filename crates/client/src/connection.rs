@@ -115,6 +115,11 @@ impl Connection {
         self.rpc.is_closed()
     }
 
+    /// Completes when the connection has closed.
+    pub async fn closed(&self) {
+        self.rpc.closed().await;
+    }
+
     /// Sends a request in the given version. The returned future waits up to `timeout` for the response. If the broker
     /// has throttled the connection, sending waits until the throttle time has passed.
     ///

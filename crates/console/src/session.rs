@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use milena_client::{ClientBuilder, Target};
 use milena_http::{Request, StatusCode};
-use milena_operations::logins::{self, CHECK_INTERVAL, MAX_UNCHECKED, password_mechanisms};
+use milena_operations::logins::{self, Checks, MAX_UNCHECKED, password_mechanisms};
 use milena_schema::RegistryClient;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -157,7 +157,8 @@ impl Sessions {
                     return Ok(session);
                 }
                 Err(error) if error.status == StatusCode::UNAUTHORIZED => {
-                    tracing::info!(?user, mechanism, %error, "console login failed");
+                    // The broker logs the user if it exists. Any other name may be a password in the wrong field.
+                    tracing::debug!(mechanism, %error, "console login failed");
                     rejections.push(error);
                 }
                 Err(error) => {
@@ -207,9 +208,9 @@ impl Sessions {
     }
 
     async fn admit(&self, session: Session) -> Result<Arc<Session>> {
-        session.cluster.admin.client().connection(Target::Any).await?;
+        let checks = Checks::new(session.cluster.admin.client().connection(Target::Any).await?);
         let session = self.insert(session);
-        tokio::task::spawn_local(verify(Arc::clone(&self.open), Arc::downgrade(&session)));
+        tokio::task::spawn_local(verify(Arc::clone(&self.open), Arc::downgrade(&session), checks));
         Ok(session)
     }
 
@@ -245,13 +246,13 @@ async fn expire(open: Arc<OpenSessions>, session: Weak<Session>) {
 }
 
 /// Ends the session once the cluster rejects its credentials.
-async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
+async fn verify(open: Arc<OpenSessions>, session: Weak<Session>, mut checks: Checks) {
     let mut rejected_since = None;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        checks.due().await;
         let Some(session) = session.upgrade() else { return };
         let started = Instant::now();
-        match logins::check(session.cluster.admin.client()).await {
+        match checks.run(session.cluster.admin.client()).await {
             Ok(()) => {
                 rejected_since = None;
                 if let Some(verified) = session.verified.lock().as_mut() {

@@ -10,12 +10,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use milena_client::{Client, ClientBuilder, Error, Producer};
 use milena_http::Request;
 use milena_http::header::{AUTHORIZATION, HeaderValue};
-use milena_operations::logins::{self, CHECK_INTERVAL, MAX_UNCHECKED};
+use milena_operations::logins::{self, Checks, MAX_UNCHECKED};
 use milena_schema::RegistryClient;
 use milena_security::sasl::BearerToken;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::error::{Code, RestError, Result};
 use crate::resources::WRITE_BYTES;
@@ -213,12 +213,13 @@ impl Logins {
         for builder in clients {
             let checker = builder.clone().handshake_id(stamp.clone()).build()?;
             match logins::check(&checker).await {
-                Ok(()) => {
+                Ok(connection) => {
                     failure.error = None;
                     let registry = options.registry.as_ref().map(|registry| credentials.registry(registry).into());
                     let login = self.insert(header, Login::new(builder, registry, true)?)?;
                     tokio::spawn(watch(
                         checker,
+                        Checks::new(connection),
                         Arc::downgrade(&login),
                         Arc::clone(&self.open),
                         Arc::clone(&self.metrics),
@@ -275,16 +276,16 @@ impl Drop for FailedLogin<'_> {
 }
 
 /// Removes a login once it is idle, or the cluster rejects its credentials. An outage removes none.
-async fn watch(checker: Client, login: Weak<Login>, open: Arc<Open>, metrics: Arc<Metrics>) {
+async fn watch(checker: Client, mut checks: Checks, login: Weak<Login>, open: Arc<Open>, metrics: Arc<Metrics>) {
     loop {
-        sleep(CHECK_INTERVAL).await;
+        checks.due().await;
         let Some(used) = login.upgrade().map(|login| *login.used.lock()) else { return };
         if used.elapsed() >= MAX_IDLE {
             break;
         }
 
         let started = Instant::now();
-        match logins::check(&checker).await {
+        match checks.run(&checker).await {
             Ok(()) => login.upgrade().into_iter().for_each(|login| *login.checked.lock() = Some(started)),
             Err(error) if logins::is_rejection(&error) => break,
             Err(_) => {}
@@ -315,7 +316,7 @@ mod tests {
         logins.insert(&MAX_LOGINS.into(), login()).unwrap();
         assert!(logins.find(&7.into()).unwrap().is_none() && logins.find(&0.into()).unwrap().is_some());
 
-        sleep(MAX_UNCHECKED).await;
+        tokio::time::sleep(MAX_UNCHECKED).await;
         assert_eq!(logins.find(&0.into()).err().map(|it| it.code), Some(Code::UNAVAILABLE));
     }
 }

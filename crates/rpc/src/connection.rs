@@ -138,6 +138,11 @@ impl Connection {
         self.0.commands.is_closed()
     }
 
+    /// Completes when the connection has closed.
+    pub async fn closed(&self) {
+        self.0.commands.closed().await;
+    }
+
     /// Sends a request in the given version. The returned future waits up to `timeout` for the response. If the node
     /// has throttled the connection, sending waits until the throttle time has passed.
     ///
