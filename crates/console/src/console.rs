@@ -1,4 +1,4 @@
-//! The entry of every request: checks its host, and passes it to the router of its cluster.
+//! The entry of every request: checks its host and its token, and passes it to the router of its cluster.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
+use crate::access_token::AccessToken;
 use crate::cluster::PAGE_TIMEOUT;
 use crate::context::{html, with_header};
 use crate::direction;
@@ -28,6 +29,7 @@ pub struct Console(Arc<Shared>);
 struct Shared {
     prefix: PathPrefix,
     hosts: Vec<String>,
+    token: Option<AccessToken>,
     /// The cluster at the root, if there are no named ones.
     only: Option<Router>,
     named: Vec<NamedCluster>,
@@ -55,16 +57,30 @@ struct ClustersPage<'a> {
 }
 
 impl Console {
-    /// Creates a console for one cluster. It connects at the first request.
-    pub fn new(options: Options, prefix: PathPrefix) -> Self {
+    /// Creates a console for one cluster. It connects at the first request. With `needs_token`, it serves only the
+    /// visitors who have opened its [`token_url`](Self::token_url).
+    pub fn new(options: Options, prefix: PathPrefix, needs_token: bool) -> Self {
         let hosts = options.hosts.clone();
-        Self(Arc::new(Shared { prefix, hosts, only: Some(Router::new(options)), named: Vec::new() }))
+        let token = needs_token.then(AccessToken::random);
+        Self(Arc::new(Shared { prefix, hosts, token, only: Some(Router::new(options)), named: Vec::new() }))
     }
 
     /// Creates a console for named clusters, each with its own logins and CSRF tokens. `hosts` are as in [`Options`].
-    pub fn with_clusters(clusters: Vec<(String, Connect)>, hosts: Vec<String>, prefix: PathPrefix) -> Self {
+    /// One token covers all clusters.
+    pub fn with_clusters(
+        clusters: Vec<(String, Connect)>,
+        hosts: Vec<String>,
+        prefix: PathPrefix,
+        needs_token: bool,
+    ) -> Self {
+        let token = needs_token.then(AccessToken::random);
         let named = |(name, connect)| NamedCluster { name, connect, state: Mutex::new(State::Unconnected) };
-        Self(Arc::new(Shared { prefix, hosts, only: None, named: clusters.into_iter().map(named).collect() }))
+        Self(Arc::new(Shared { prefix, hosts, token, only: None, named: clusters.into_iter().map(named).collect() }))
+    }
+
+    /// The secret URL of a console that needs a token. `url` is the console's own, with its prefix.
+    pub fn token_url(&self, url: &str) -> Option<String> {
+        self.0.token.as_ref().map(|token| token.url(url))
     }
 
     /// Responds to a request. Must run in a `LocalSet`, as the handlers of a [`milena_http::Server`] do.
@@ -89,6 +105,14 @@ impl Shared {
         if let Some(asset) = router::asset(request.method(), place.path) {
             return Ok(asset);
         }
+
+        // Only the assets precede this check. They are part of the binary, and have no data.
+        if let Some(token) = &self.token
+            && let Some(redirect) = token.check(request, &prefix, &self.hosts)?
+        {
+            return Ok(redirect);
+        }
+
         let router = match (&self.only, place.clusters.iter().position(|cluster| cluster.is_current)) {
             (Some(router), _) => router.clone(),
             (None, Some(index)) => match self.named[index].router().await {

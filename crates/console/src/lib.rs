@@ -3,6 +3,7 @@
 //! Only a rebalance and the upkeep of a login send requests on their own. An open page polls its own URL, and each poll
 //! adds a sample to the session's charts.
 
+mod access_token;
 mod audit;
 mod chart;
 mod cluster;

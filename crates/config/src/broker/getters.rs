@@ -119,6 +119,7 @@ getters! {
     metadata_max_retention_ms: i64 = "metadata.max.retention.ms";
     milena_audit_retention_days: i32 = "milena.audit.retention.days";
     milena_audit_roll_bytes: i64 = "milena.audit.roll.bytes";
+    milena_console_no_login: bool = "milena.console.no.login";
     milena_console_read_only: bool = "milena.console.read.only";
     milena_delegation_token_max_per_user: i32 = "milena.delegation.token.max.per.user";
     milena_fast_failover_enable: bool = "milena.fast.failover.enable";

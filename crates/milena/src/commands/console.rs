@@ -1,5 +1,7 @@
 //! `milena console`: serves the web console for any Kafka cluster.
 
+pub mod token;
+
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::Path;
@@ -15,6 +17,7 @@ use milena_cli::signal::{Signal, Signals};
 use milena_console::{Connect, Console, OidcProvider, Options, PathPrefix};
 use milena_http::Server;
 use milena_schema::{Codec, RegistryClient};
+use tempfile::NamedTempFile;
 
 use super::oidc::{self, OidcArguments};
 
@@ -44,6 +47,9 @@ pub struct Arguments {
     /// Make users log in with SASL, even if the client configs have credentials
     #[arg(long)]
     login: bool,
+    /// Serve everyone with the client configs' credentials, without a token; for a proxy that authenticates users
+    #[arg(long, conflicts_with = "login")]
+    no_login: bool,
     /// A host name under which browsers reach the console; localhost and IP addresses always work
     #[arg(long, value_name = "NAME")]
     allowed_host: Vec<String>,
@@ -66,11 +72,18 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let context = || format!("cannot listen on {}; choose another address with --listen", arguments.listen);
     let listener = TcpListener::bind(&arguments.listen).with_context(context)?;
     let mut signals = Signals::listen(&[Signal::Interrupt, Signal::Terminate])?;
-    let server = Server::start(listener, Default::default(), Arc::new(move |request| console.handle(request)))?;
+    let served = console.clone();
+    let server = Server::start(listener, Default::default(), Arc::new(move |request| served.handle(request)))?;
+
+    let url = format!("http://{}{}", server.address(), arguments.path_prefix.as_str());
+    let token_url = console.token_url(&url);
     if !server.address().ip().is_loopback() {
-        exposures.iter().for_each(|exposure| warn(exposure));
+        match token_url {
+            Some(_) => warn("the token reaches the console unencrypted, unless it is behind an HTTPS proxy"),
+            None => exposures.iter().for_each(|exposure| warn(exposure)),
+        }
     }
-    print(&format!("milena: console at http://{}{}\n", server.address(), arguments.path_prefix.as_str()));
+    let _file = announce(&url, token_url.as_deref())?;
     if !has_profiles && profiles::names().is_ok_and(|names| names.len() > 1) {
         print_error("milena: to switch between the clusters of your profiles, run `milena console --all-profiles`\n");
     }
@@ -78,12 +91,26 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The console, and the warnings that apply if other machines can reach it.
+/// Prints the console's address. Returns the file with the token's URL, which is deleted when it is dropped.
+fn announce(url: &str, token_url: Option<&str>) -> Result<Option<NamedTempFile>> {
+    let Some(token_url) = token_url.filter(|_| !token::can_print()) else {
+        print(&format!("milena: console at {}\n", token_url.unwrap_or(url)));
+        return Ok(None);
+    };
+
+    let file = token::write_url(&std::env::temp_dir(), token_url);
+    let file = file.context("cannot write the URL with the console's token; set TMPDIR to a writable directory")?;
+    print(&format!("milena: console at {url}\n{}\n", token::file_notice(file.path())));
+    Ok(Some(file))
+}
+
+/// The console, and the warnings that apply if it has no token and other machines can reach it.
 fn for_one_cluster(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
     let connection = arguments.connection.connection(Properties::new())?;
     let options = connected(options(arguments, &connection, arguments.oidc.provider()?)?, &connection)?;
     let exposures = BTreeSet::from([exposure(&options, "the cluster")]);
-    Ok((Console::new(options, arguments.path_prefix.clone()), exposures))
+    let needs_token = needs_token(arguments, &options, &connection);
+    Ok((Console::new(options, arguments.path_prefix.clone(), needs_token), exposures))
 }
 
 /// As [`for_one_cluster`], but connects to a cluster only when a visitor opens it, so that one that is down delays no other.
@@ -92,11 +119,13 @@ fn for_profiles(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
     let provider = arguments.oidc.provider()?;
     let mut clusters = Vec::new();
     let mut exposures = BTreeSet::new();
+    let mut any_needs_token = false;
     for name in BTreeSet::from_iter(names.iter().map(|name| name.trim())) {
         let connection = arguments.connection.profile_connection(name);
         match connection.and_then(|connection| Ok((options(arguments, &connection, provider.clone())?, connection))) {
             Ok((options, connection)) => {
                 exposures.insert(exposure(&options, name));
+                any_needs_token |= needs_token(arguments, &options, &connection);
                 let connect: Connect = Arc::new(move || connected(options.clone(), &connection));
                 clusters.push((name.to_owned(), connect));
             }
@@ -107,7 +136,7 @@ fn for_profiles(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
     if clusters.is_empty() {
         return Err(usage!("there is no usable profile; `milena profile --help` shows how to save one"));
     }
-    Ok((Console::with_clusters(clusters, hosts(arguments), arguments.path_prefix.clone()), exposures))
+    Ok((Console::with_clusters(clusters, hosts(arguments), arguments.path_prefix.clone(), any_needs_token), exposures))
 }
 
 /// Adds the registry that the cluster serves, unless visitors log in.
@@ -118,6 +147,10 @@ fn connected(mut options: Options, connection: &Connection) -> Result<Options, m
         options.registry = options.registry.or_else(|| milena_cli::registry::client(connection).ok().map(Arc::new));
     }
     Ok(options)
+}
+
+fn needs_token(arguments: &Arguments, options: &Options, connection: &Connection) -> bool {
+    options.login.is_empty() && !arguments.no_login && token::has_credentials(connection.properties())
 }
 
 fn exposure(options: &Options, cluster: &str) -> String {

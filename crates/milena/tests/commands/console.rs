@@ -19,6 +19,7 @@ mod schemas;
 mod site;
 mod sso;
 mod tiers;
+mod token;
 mod webdriver;
 
 use milena_client::{Client, Record};
@@ -46,13 +47,14 @@ fn produce_json(server: &Server, arguments: &str, records: impl IntoIterator<Ite
     produce(server, &format!("{arguments} --format json"), &lines.join("\n"));
 }
 
-/// The option for a mock schema registry that takes `delay` for each response.
+/// The options for a mock schema registry that takes `delay` for each response. All visitors get its credentials.
 fn registry_option(server: &Server, delay: Duration) -> String {
     let address = mock::start(move |stream| {
         std::thread::sleep(delay);
         stream
     });
-    config_option(server, &format!("schema.registry.url=http://{address}\nbasic.auth.user.info={}", mock::USER_INFO))
+    let properties = format!("schema.registry.url=http://{address}\nbasic.auth.user.info={}", mock::USER_INFO);
+    format!("--no-login {}", config_option(server, &properties))
 }
 
 fn config_option(server: &Server, properties: &str) -> String {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, ensure};
@@ -19,10 +19,13 @@ use milena_node::Monitor;
 use milena_schema::RegistryClient;
 
 use super::http_audit::HttpAudit;
-use super::own_client;
+use super::{logging, own_client, print_line};
+use crate::commands::console::token;
 use crate::commands::oidc;
 
 const CLIENT_CONFIG: &str = "milena.console.client.config";
+/// The file with the token's URL, in the directory of the metadata log.
+const TOKEN_FILE: &str = "console.url";
 const PASSWORD_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
 
 /// A console whose node is not ready yet.
@@ -33,6 +36,8 @@ pub(super) struct PendingConsole {
     properties: BTreeMap<String, String>,
     /// `None` if the client settings name the servers.
     endpoint: Option<Endpoint>,
+    /// Where the token's URL goes without a terminal. `None` if the console needs no token.
+    token_dir: Option<PathBuf>,
     slot: Arc<OnceLock<Handler>>,
 }
 
@@ -73,7 +78,11 @@ impl PendingConsole {
         options.node = config.is_broker().then(|| Arc::new(Local(monitor.clone())) as Arc<dyn LocalNode>);
         let prefix = config.milena_console_path_prefix().unwrap_or_default();
         let prefix = prefix.parse::<PathPrefix>().with_context(|| format!("milena.console.path.prefix={prefix}"))?;
-        Ok(Self { options, prefix, properties, endpoint, slot: Arc::default() })
+
+        let needs_token =
+            options.login.is_empty() && !config.milena_console_no_login() && token::has_credentials(pairs());
+        let token_dir = needs_token.then(|| config.metadata_log_dir().into());
+        Ok(Self { options, prefix, properties, endpoint, token_dir, slot: Arc::default() })
     }
 
     /// Uses the node's registry at `url`, unless the client settings name a registry or a cluster.
@@ -96,20 +105,45 @@ impl PendingConsole {
 
     /// Call if other machines can reach the console.
     pub(super) fn warn_of_exposure(&self, is_tls: bool) {
-        if self.options.login.is_empty() {
+        if self.options.login.is_empty() && self.token_dir.is_none() {
             warn("the console has no login: everyone who reaches it has its access to the cluster");
         } else if !is_tls {
-            warn("passwords reach the console unencrypted: use https:// in milena.console.listener, or an HTTPS proxy");
+            let secrets = if self.token_dir.is_some() { "the token reaches" } else { "passwords reach" };
+            warn(&format!(
+                "{secrets} the console unencrypted: use https:// in milena.console.listener, or an HTTPS proxy"
+            ));
         }
     }
 
-    pub(super) fn mount(self, bound: &[(&str, SocketAddr)]) {
-        let Self { mut options, prefix, endpoint, slot, .. } = self;
+    /// Starts to serve, and prints the console's `url`.
+    pub(super) fn mount(self, bound: &[(&str, SocketAddr)], url: &str) {
+        let Self { mut options, prefix, endpoint, token_dir, slot, .. } = self;
         if let Some(endpoint) = endpoint {
             options.client = options.client.bootstrap_servers(&own_client::address(&endpoint, bound));
         }
-        let console = Console::new(options, prefix);
+        let console = Console::new(options, prefix, token_dir.is_some());
+        let token_url = console.token_url(url);
         slot.get_or_init(|| Arc::new(move |request| console.handle(request)));
+
+        match token_url.zip(token_dir) {
+            None => print_line(format_args!("milena: console at {url}")),
+            Some((token_url, _)) if token::can_print() && !logging::is_on_stderr() => {
+                print_line(format_args!("milena: console at {token_url}"));
+            }
+            Some((token_url, dir)) => {
+                print_line(format_args!("milena: console at {url}"));
+                save_token_url(&dir, &token_url);
+            }
+        }
+    }
+}
+
+/// Replaces the file of the previous start. A failure leaves the console locked, and does not stop the node.
+fn save_token_url(dir: &Path, token_url: &str) {
+    let path = dir.join(TOKEN_FILE);
+    match token::write_url(dir, token_url).and_then(|file| file.persist(&path).map_err(|failure| failure.error)) {
+        Ok(_) => print_line(format_args!("{}", token::file_notice(&path))),
+        Err(error) => warn(&format!("the console is locked: cannot write its token to {}: {error}", path.display())),
     }
 }
 

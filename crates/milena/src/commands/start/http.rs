@@ -163,8 +163,7 @@ impl HttpServers {
         if let Some((mut console, url)) = self.console.take().zip(self.console_url.as_ref()) {
             self.tls_audit.attach(nodes[0]);
             nodes[0].audit_log().into_iter().for_each(|log| console.use_audit_log(log));
-            console.mount(&Vec::from_iter(nodes[0].addresses()));
-            print_line(format_args!("milena: console at {url}"));
+            console.mount(&Vec::from_iter(nodes[0].addresses()), url);
         }
         if let Some(url) = &self.metrics_url {
             print_line(format_args!("milena: metrics at {url}/metrics"));

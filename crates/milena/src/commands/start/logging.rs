@@ -92,8 +92,12 @@ pub(super) fn use_stderr() {
     IS_ON_STDERR.store(true, Ordering::Relaxed);
 }
 
+pub(super) fn is_on_stderr() -> bool {
+    IS_ON_STDERR.load(Ordering::Relaxed)
+}
+
 fn write(line: &str) -> io::Result<()> {
-    match IS_ON_STDERR.load(Ordering::Relaxed) {
+    match is_on_stderr() {
         true => io::stderr().write_all(line.as_bytes()),
         false => io::stdout().write_all(line.as_bytes()),
     }

@@ -14,7 +14,7 @@ pub(super) struct Site {
     pub(super) cookie: String,
     /// Sent with every request.
     pub(super) headers: Vec<(&'static str, String)>,
-    _process: Option<Process>,
+    process: Option<Process>,
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) fn encode(text: &str) -> String {
 impl Site {
     pub(super) fn at(url: &str) -> Self {
         let base = url.match_indices('/').nth(2).map_or("", |(index, _)| &url[index..]).to_owned();
-        Self { url: url.to_owned(), base, cookie: String::new(), headers: Vec::new(), _process: None }
+        Self { url: url.to_owned(), base, cookie: String::new(), headers: Vec::new(), process: None }
     }
 
     pub(super) fn under(&self, path: &str) -> Self {
@@ -65,7 +65,12 @@ impl Site {
         capture_stderr(process.child());
 
         let url = lines(process.child(), 1)[0].strip_prefix("milena: console at ").expect("an address").to_owned();
-        Self { _process: Some(process), ..Self::at(&url) }
+        Self { process: Some(process), ..Self::at(&url) }
+    }
+
+    /// The next line that a standalone console prints.
+    pub(super) fn next_line(&mut self) -> String {
+        lines(self.process.as_mut().unwrap().child(), 1).remove(0)
     }
 
     pub(super) fn embedded(options: Options) -> (Server, Self) {
