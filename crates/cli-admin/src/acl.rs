@@ -11,10 +11,11 @@ use milena_cli::{acl_resources, connect};
 use milena_client::Admin;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_operations::acls::{for_authorizer, label, warning, word};
+use milena_operations::lockout::AccessChange;
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
-use super::ItemResults;
+use super::{ItemResults, lockout};
 
 /// Arguments of `milena acl`.
 #[derive(clap::Args)]
@@ -80,6 +81,8 @@ struct Entries {
     /// Deny instead of allow.
     #[arg(long)]
     deny: bool,
+    #[command(flatten)]
+    lockout: lockout::Arguments,
 }
 
 #[derive(clap::Args)]
@@ -158,8 +161,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             output.table(&table(&admin.describe_acls(&filter).await.context("listing ACLs")?));
             Ok(ExitCode::SUCCESS)
         }
-        Command::Add(entries) => add(admin, output, entries.acls()?).await,
-        Command::Delete(entries) => delete(admin, output, &entries.acls()?).await,
+        Command::Add(entries) => add(admin, output, entries).await,
+        Command::Delete(entries) => delete(admin, output, entries).await,
         Command::Explain(question) => explain(admin, output, question).await,
     })
 }
@@ -189,7 +192,8 @@ fn check_operation(kind: AclResourceType, operation: AclOperation) -> Result<()>
     Err(usage!("{}: the operations on a {} are {}", word(operation), word(kind), valid.join(", ")))
 }
 
-async fn add(admin: &Admin, output: Output, acls: Vec<Acl>) -> Result<ExitCode> {
+async fn add(admin: &Admin, output: Output, entries: &Entries) -> Result<ExitCode> {
+    let acls = entries.acls()?;
     // The cluster accepts these ACLs, but they would never match.
     for Acl { resource_type, operation, host, .. } in &acls {
         check_operation(*resource_type, *operation)?;
@@ -197,6 +201,8 @@ async fn add(admin: &Admin, output: Output, acls: Vec<Acl>) -> Result<ExitCode> 
             return Err(usage!("--host {host}: expected an IP address, a CIDR block or *"));
         }
     }
+    entries.lockout.check(admin, &AccessChange { created_acls: acls.clone(), ..AccessChange::default() }).await?;
+
     acls.iter().filter_map(warning).for_each(|warning| warn(&warning));
     acl_resources::note_wildcards(&acls);
     let mut results = ItemResults::new("added");
@@ -206,7 +212,10 @@ async fn add(admin: &Admin, output: Output, acls: Vec<Acl>) -> Result<ExitCode> 
     Ok(results.end(output))
 }
 
-async fn delete(admin: &Admin, output: Output, acls: &[Acl]) -> Result<ExitCode> {
+async fn delete(admin: &Admin, output: Output, entries: &Entries) -> Result<ExitCode> {
+    let acls = entries.acls()?;
+    entries.lockout.check(admin, &AccessChange { deleted_acls: acls.clone(), ..AccessChange::default() }).await?;
+
     let filters = acls.iter().cloned().map(AclFilter::from).collect();
     let mut results = ItemResults::new("deleted");
     for (acl, (_, deleted)) in acls.iter().zip(admin.delete_acls(filters).await.context("deleting ACLs")?) {

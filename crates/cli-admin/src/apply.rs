@@ -13,9 +13,10 @@ use milena_operations::abbreviate;
 use serde_json::{Value, json};
 
 use super::cluster::execute::parse_rate;
+use super::lockout;
 use super::schema::compare::print_line;
 use super::state_file::plan::{Action, Kind, Plan, Target};
-use super::state_file::source::{Line, MAX_PROBLEMS};
+use super::state_file::source::{Line, MAX_PROBLEMS, Problem};
 use super::state_file::{Cluster, StateFile, find_registry, requests, spare};
 
 /// The exit code of `--check` for a cluster that differs from the file.
@@ -50,6 +51,11 @@ pub struct Arguments {
     /// Also writes the passwords and sensitive configs that are already set, which cannot be compared.
     #[arg(long, conflicts_with = "check")]
     rewrite_secrets: bool,
+    /// Also writes this user's password, and not those of the others; can be repeated.
+    #[arg(long, value_name = "USER", conflicts_with_all = ["check", "rewrite_secrets"])]
+    rewrite_password: Vec<String>,
+    #[command(flatten)]
+    lockout: lockout::Arguments,
     #[command(flatten)]
     at: connect::Arguments,
 }
@@ -57,7 +63,7 @@ pub struct Arguments {
 /// Compares a cluster with a file, and makes the changes on request.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
-    let mut plan = Plan::new(&arguments.prune, arguments.rewrite_secrets);
+    let mut plan = Plan::new(&arguments.prune, arguments.rewrite_secrets, &arguments.rewrite_password);
     let outcome = arguments.apply(&mut plan);
     if !output.is_table() {
         let mut errors = Vec::from_iter(
@@ -89,6 +95,11 @@ impl Arguments {
         self.check_prune_value()?;
         let file = StateFile::read(&self.files, &self.only, &self.spare, &mut plan.problems)?;
         self.check_problems(plan)?;
+        for user in self.rewrite_password.iter().filter(|user| !file.has_password(user)) {
+            let message = format!("--rewrite-password: the selected sections have no password for user {user}");
+            plan.problems.push(Problem { line: None, message });
+        }
+        self.check_problems(plan)?;
         if !self.prune.is_empty() && !file.skipped.is_empty() {
             let names = milena_operations::enumerate(file.skipped.iter().map(|path| path.display()));
             plan.warnings.push(format!(
@@ -99,9 +110,13 @@ impl Arguments {
         let connection = self.at.connection(Properties::new())?;
         let registry = find_registry(&connection, file.has_schemas())?;
         connect::run(&connection, async |admin| {
-            let cluster = Cluster::new(&connection, admin, registry);
+            let cluster = Cluster::new(admin, registry);
             file.compare(&cluster, plan).await?;
             requests::validate(&cluster, self.throttle, plan).await?;
+            match self.lockout.objection(admin, &plan.access_change()).await? {
+                Some(message) if self.execute => plan.problems.push(Problem { line: None, message }),
+                objection => plan.warnings.extend(objection),
+            }
             if self.execute {
                 plan.problems.append(&mut plan.denials);
             } else if let Some(first) = plan.denials.first() {
@@ -170,7 +185,7 @@ impl Arguments {
     async fn wait_until_visible(&self, file: &StateFile, cluster: &Cluster<'_>) {
         let deadline = Instant::now() + PROPAGATION_TIMEOUT;
         loop {
-            let mut rest = Plan::new(&self.prune, false);
+            let mut rest = Plan::new(&self.prune, false, &[]);
             if let Err(error) = file.compare(cluster, &mut rest).await {
                 return warn(&format!("the result cannot be read back: {}", failure::message(&error)));
             }

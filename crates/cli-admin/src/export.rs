@@ -30,9 +30,8 @@ pub fn run(Arguments { file, only, at }: &Arguments) -> Result<ExitCode> {
     let connection = at.connection(Properties::new())?;
     let registry = find_registry(&connection, only.contains(&Kind::Schemas))
         .context("exporting schemas, which --only can leave out")?;
-    let state = connect::run(&connection, async |admin| {
-        state_file::export(&Cluster::new(&connection, admin, registry), only).await
-    })?;
+    let state =
+        connect::run(&connection, async |admin| state_file::export(&Cluster::new(admin, registry), only).await)?;
     let document = if at.format() == Format::Json { format!("{state:#}\n") } else { yaml_file(&state) };
     let document = escape_except_layout(&document);
     if text::is_stdin(file) {

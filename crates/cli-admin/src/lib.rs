@@ -11,6 +11,7 @@ pub mod config;
 pub mod doctor;
 pub mod export;
 pub mod group;
+mod lockout;
 pub mod mirror;
 pub mod offsets;
 pub mod policy;

@@ -50,13 +50,11 @@ type Registry = Result<RegistryClient, Usage>;
 pub(super) struct Cluster<'a> {
     admin: &'a Admin,
     registry: Registry,
-    /// The user that the command logs in as, if its settings name one.
-    caller: Option<String>,
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn new(connection: &Connection, admin: &'a Admin, registry: Registry) -> Self {
-        Self { admin, registry, caller: users::caller(connection) }
+    pub(super) fn new(admin: &'a Admin, registry: Registry) -> Self {
+        Self { admin, registry }
     }
 }
 
@@ -133,6 +131,10 @@ impl StateFile {
         self.schemas.registry.is_some() || self.schemas.subjects.is_some()
     }
 
+    pub(super) fn has_password(&self, user: &str) -> bool {
+        self.users.as_ref().and_then(|users| users.get(user)).is_some_and(users::User::has_password)
+    }
+
     /// Adds the differences to the plan, in the order of their execution.
     pub(super) async fn compare(&self, cluster: &Cluster<'_>, plan: &mut Plan) -> Result<()> {
         let copies = if self.topics.is_some() || self.acls.is_some() || self.schemas.subjects.is_some() {
@@ -152,7 +154,7 @@ impl StateFile {
             quotas::compare(cluster.admin, quotas, plan).await.context("reading quotas")?;
         }
         if let Some(users) = &self.users {
-            users::compare(cluster, users, &spared, plan).await.context("reading users")?;
+            users::compare(cluster.admin, users, &spared, plan).await.context("reading users")?;
         }
         if let Some(acls) = &self.acls {
             acls::compare(cluster.admin, acls, plan).await.context("reading ACLs")?;

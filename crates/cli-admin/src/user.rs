@@ -10,11 +10,12 @@ use milena_cli::input::text;
 use milena_cli::output::{Output, Table, warn};
 use milena_client::admin::ScramMechanism;
 use milena_client::{Admin, Error};
+use milena_operations::lockout::AccessChange;
 use milena_operations::users::other_credential;
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
-use super::ItemResults;
+use super::{ItemResults, lockout};
 
 /// Limit on a password file.
 pub(super) const MAX_PASSWORD_BYTES: usize = 1 << 20;
@@ -47,11 +48,13 @@ enum Command {
         #[arg(long, default_value_t = *ScramMechanism::ITERATIONS.start())]
         iterations: i32,
     },
-    /// Deletes users. Their open connections stay until they must authenticate again.
+    /// Deletes users. Milena also closes their connections.
     Delete {
         /// The users' names.
         #[arg(required = true)]
         names: Vec<String>,
+        #[command(flatten)]
+        lockout: lockout::Arguments,
     },
 }
 
@@ -83,7 +86,11 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             }
             Ok(results.end(output))
         }
-        Command::Delete { names } => {
+        Command::Delete { names, lockout } => {
+            let credentials = names.iter().flat_map(|name| mechanisms.iter().map(|it| (name.clone(), *it)));
+            let change = AccessChange { deleted_credentials: credentials.collect(), ..AccessChange::default() };
+            lockout.check(admin, &change).await?;
+
             let mut results = ItemResults::new("deleted");
             for name in names {
                 results.add(output, &format!("user {name}"), delete(admin, name, mechanisms).await);

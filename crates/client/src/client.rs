@@ -170,6 +170,13 @@ impl Client {
             .await
     }
 
+    /// For Milena's tools: the user name and the mechanism of a login with PLAIN or SCRAM.
+    #[doc(hidden)]
+    pub fn password_login(&self) -> Option<(&str, &'static str)> {
+        let login = self.environment().security.login.as_ref()?;
+        Some((login.user_and_password()?.0, login.mechanism.name()))
+    }
+
     /// For Milena's mirrors: a connection of the caller's own, with this client's login and limits.
     #[doc(hidden)]
     pub fn peer(&self) -> Peer {

@@ -3,6 +3,7 @@ import { refresh } from "./live.js";
 import { attempt, describe, find, load } from "./page.js";
 
 const TYPING_PAUSE_MS = 150;
+const NEEDS_CONFIRMATION = 428;
 
 /** @type {WeakSet<HTMLFormElement>} */
 const submitting = new WeakSet();
@@ -49,6 +50,23 @@ function showResult(form, result) {
   find("[autofocus]", HTMLElement, form).focus({ preventScroll: true });
 }
 
+/**
+ * Sends a form. If the console asks for a typed confirmation, sends it again with that.
+ * @param {string} action
+ * @param {URLSearchParams} body
+ */
+async function post(action, body) {
+  try {
+    return await load(action, { method: "POST", body });
+  } catch (error) {
+    if (!(error instanceof Error && error.cause === NEEDS_CONFIRMATION)) throw error;
+    const typed = prompt(error.message);
+    if (typed === null) return null;
+    body.set("confirm", typed);
+    return load(action, { method: "POST", body });
+  }
+}
+
 /** @param {SubmitEvent} event */
 async function submit(event) {
   const form = event.target;
@@ -61,7 +79,9 @@ async function submit(event) {
   submitting.add(form);
   form.ariaBusy = "true";
   try {
-    const { page, url } = await load(form.action, { method: "POST", body });
+    const response = await post(form.action, body);
+    if (!response) return release(form);
+    const { page, url } = response;
     const result = form.dataset.result && page.getElementById("result");
     if (result) return showResult(form, result);
     location.assign(url);

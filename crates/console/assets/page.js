@@ -15,7 +15,7 @@ export function find(selector, type, root = document) {
 }
 
 /**
- * Fetches and parses a page. Throws the message of an error page.
+ * Fetches and parses a page. Throws the message of an error page, with its status as the cause.
  * @param {string} url
  * @param {RequestInit} [init]
  * @returns {Promise<{ page: Document, url: string }>}
@@ -26,7 +26,8 @@ export async function load(url, init) {
   const page = new DOMParser().parseFromString(text, "text/html");
   if (!response.ok) {
     // A proxy's own error page has its message in the title.
-    throw new Error(page.getElementById("error")?.textContent ?? (page.title || text || response.statusText));
+    const message = page.getElementById("error")?.textContent ?? (page.title || text || response.statusText);
+    throw new Error(message, { cause: response.status });
   }
   if (new URL(response.url).pathname.endsWith("/login")) {
     location.reload();

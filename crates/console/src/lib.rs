@@ -16,6 +16,7 @@ mod figures;
 mod guard;
 mod history;
 mod internal_topics;
+mod lockout;
 mod oidc;
 mod options;
 mod pages;

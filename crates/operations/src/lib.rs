@@ -21,6 +21,7 @@ pub mod internal_records;
 pub mod inventory;
 pub mod json_text;
 pub mod last_writes;
+pub mod lockout;
 pub mod logins;
 pub mod min_isr;
 pub mod mirror;

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use milena_client::admin::{Acl, AclPermission, AclResourceType, ConfigResource, QuotaEntity, ResourceType};
+use milena_client::admin::{
+    Acl, AclPermission, AclResourceType, ConfigResource, QuotaEntity, ResourceType, ScramMechanism,
+};
 use milena_config::secrets::{HIDDEN, is_secret, redact};
+use milena_operations::lockout::AccessChange;
 use milena_schema::Definition;
 use serde_json::{Value, json};
 
@@ -256,11 +259,36 @@ pub(crate) struct Plan {
     pub(crate) notes: Vec<String>,
     pruned: Vec<Kind>,
     pub(super) rewrites_secrets: bool,
+    /// The users whose passwords are written even without `rewrites_secrets`.
+    pub(super) rewritten_passwords: Vec<String>,
 }
 
 impl Plan {
-    pub(crate) fn new(pruned: &[Kind], rewrites_secrets: bool) -> Self {
-        Self { pruned: pruned.to_vec(), rewrites_secrets, ..Self::default() }
+    pub(crate) fn new(pruned: &[Kind], rewrites_secrets: bool, rewritten_passwords: &[String]) -> Self {
+        let rewritten_passwords = rewritten_passwords.to_vec();
+        Self { pruned: pruned.to_vec(), rewrites_secrets, rewritten_passwords, ..Self::default() }
+    }
+
+    /// The changes of users and ACLs.
+    pub(crate) fn access_change(&self) -> AccessChange {
+        let mut access = AccessChange::default();
+        for change in &self.changes {
+            match &change.target {
+                Target::Acl(acl) if change.action == Action::Delete => access.deleted_acls.push(acl.clone()),
+                Target::Acl(acl) => access.created_acls.push(acl.clone()),
+                Target::User(user) => {
+                    for field in &change.fields {
+                        let credential = ScramMechanism::from_name(&field.name).map(|it| (user.clone(), it));
+                        match field.new {
+                            Some(_) => access.set_credentials.extend(credential),
+                            None => access.deleted_credentials.extend(credential),
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        access
     }
 
     /// Whether to delete an item that the file does not list. One that a plain `--prune` would delete is counted.

@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use milena_cli::connect::Connection;
-use milena_cli::patterns::Regex;
 use milena_client::admin::ScramMechanism;
 use milena_client::{Admin, Error};
 use milena_config::secrets::HIDDEN;
 use milena_operations::abbreviate;
 use serde_json::{Value, json};
 
-use super::Cluster;
 use super::plan::{Action, Change, Field, Kind, Plan, Step, Target, Values};
 use super::source::{Line, Problem};
 use super::spare::Spared;
@@ -31,6 +28,12 @@ pub(super) struct User {
     /// By default, those that the user has, or else all.
     mechanisms: Option<Vec<ScramMechanism>>,
     iterations: Option<i32>,
+}
+
+impl User {
+    pub(super) fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
 }
 
 pub(super) fn parse(section: &Node, problems: &mut Vec<Problem>) -> Users {
@@ -87,13 +90,6 @@ fn parse_iterations(node: &Node) -> Parsed<i32> {
     count.ok_or_else(|| node.problem("expected a number from 4096 to 16384"))
 }
 
-/// The user in the connection's `sasl.jaas.config`.
-pub(super) fn caller(connection: &Connection) -> Option<String> {
-    let option = Regex::new(r#"\busername\s*=\s*(?:"([^"]*)"|'([^']*)'|([^\s;]+))"#).expect("the expression is valid");
-    let (_, [name]) = option.captures(connection.property("sasl.jaas.config")?)?.extract();
-    Some(name.to_owned())
-}
-
 async fn read(admin: &Admin) -> Result<BTreeMap<String, Values>> {
     let mut users = BTreeMap::<_, Values>::new();
     for it in admin.list_scram_credentials().await? {
@@ -102,21 +98,23 @@ async fn read(admin: &Admin) -> Result<BTreeMap<String, Values>> {
     Ok(users)
 }
 
-pub(super) async fn compare(cluster: &Cluster<'_>, wanted: &Users, spared: &Spared, plan: &mut Plan) -> Result<()> {
-    let mut existing = read(cluster.admin).await?;
+pub(super) async fn compare(admin: &Admin, wanted: &Users, spared: &Spared, plan: &mut Plan) -> Result<()> {
+    let caller = admin.client().password_login().map(|(user, _)| user);
+    let mut existing = read(admin).await?;
     let mut unchecked = Vec::new();
     for (name, user) in wanted {
-        let is_caller = cluster.caller.as_ref() == Some(name);
+        let is_caller = caller == Some(name.as_str());
         let is_written = compare_user(name, user, is_caller, existing.remove(name).unwrap_or_default(), plan);
-        unchecked.extend((!is_written && user.password.is_some()).then_some(name));
+        unchecked.extend((!is_written && user.has_password()).then_some(name));
     }
-    if !unchecked.is_empty() {
+    if !unchecked.is_empty() && plan.rewritten_passwords.is_empty() {
         let names = abbreviate(unchecked);
-        plan.warnings.push(format!("existing passwords cannot be compared; --rewrite-secrets writes those of {names}"));
+        plan.warnings
+            .push(format!("the existing passwords of {names} cannot be compared; --rewrite-password USER writes one"));
     }
     let mut unlisted = Vec::new();
     for (name, current) in existing {
-        if spared.has_user(&name) || cluster.caller.as_ref() == Some(&name) {
+        if spared.has_user(&name) || caller == Some(name.as_str()) {
             plan.spare(Kind::Users, format!("user {name}"));
             continue;
         }
@@ -153,9 +151,10 @@ fn compare_user(name: &str, user: &User, is_caller: bool, mut current: Values, p
         }
     }
     let differs = fields.iter().any(|field| field.old != field.new);
+    let is_rewritten = plan.rewrites_secrets || plan.rewritten_passwords.iter().any(|it| it == name);
     match &user.password {
-        Some(Err(problem)) if differs || plan.rewrites_secrets => plan.problems.push(problem.clone()),
-        Some(Ok(password)) if differs || plan.rewrites_secrets => {
+        Some(Err(problem)) if differs || is_rewritten => plan.problems.push(problem.clone()),
+        Some(Ok(password)) if differs || is_rewritten => {
             let old = (action == Action::Update).then(|| HIDDEN.to_owned());
             fields.push(Field { old, is_secret: true, ..Field::new(PASSWORD, user.line, password) });
         }

@@ -7,10 +7,12 @@ use milena_client::Topic;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_http::Response;
 use milena_operations::acls;
+use milena_operations::lockout::AccessChange;
 use milena_protocol::ErrorCode;
 
 use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
+use crate::lockout;
 use crate::params::{Params, trim};
 
 #[derive(Template)]
@@ -80,6 +82,8 @@ pub(crate) async fn create(cx: &Context) -> Result<Response> {
     if let Some((kind, name)) = acl.principal.split_once(':') {
         acl.principal = format!("{}:{}", trim(kind), trim(name));
     }
+    lockout::check(cx, &AccessChange { created_acls: vec![acl.clone()], ..AccessChange::default() }).await?;
+
     // The search brings its warning to the first page.
     let search = warning(&acl).map(|_| acl.principal.clone()).unwrap_or_default();
     single(cx.admin().create_acls(vec![acl]).await?)?;
@@ -87,7 +91,10 @@ pub(crate) async fn create(cx: &Context) -> Result<Response> {
 }
 
 pub(crate) async fn delete(cx: &Context) -> Result<Response> {
-    if single(cx.admin().delete_acls(vec![parse(&cx.params)?.into()]).await?)?.is_empty() {
+    let acl = parse(&cx.params)?;
+    lockout::check(cx, &AccessChange { deleted_acls: vec![acl.clone()], ..AccessChange::default() }).await?;
+
+    if single(cx.admin().delete_acls(vec![acl.into()]).await?)?.is_empty() {
         return Err(PageError::not_found("The ACL does not exist."));
     }
     redirect("/acls", &[("done", "Deleted")])

@@ -3,11 +3,13 @@
 use askama::Template;
 use milena_client::admin::{ScramCredentialInfo, ScramMechanism};
 use milena_http::Response;
+use milena_operations::lockout::AccessChange;
 use milena_operations::users::other_credential;
 use milena_protocol::ErrorCode;
 
 use crate::context::{Context, Pager, redirect};
 use crate::error::Result;
+use crate::lockout;
 
 #[derive(Template)]
 #[template(path = "users.html")]
@@ -42,6 +44,10 @@ pub(crate) async fn set(cx: &Context) -> Result<Response> {
 
 pub(crate) async fn delete(cx: &Context) -> Result<Response> {
     let mechanism = cx.params.parsed("mechanism", ScramMechanism::from_name)?;
-    cx.admin().delete_scram_credential(cx.params.required("user")?, mechanism).await?;
+    let user = cx.params.required("user")?;
+    let deleted_credentials = vec![(user.to_owned(), mechanism)];
+    lockout::check(cx, &AccessChange { deleted_credentials, ..AccessChange::default() }).await?;
+
+    cx.admin().delete_scram_credential(user, mechanism).await?;
     redirect("/users", &[("done", "Deleted")])
 }

@@ -262,8 +262,8 @@ fn a_state_file_continues_after_a_failure() {
   - {principal: 'User:*', topic: old, operations: describe}";
     apply(&server, acls, "--execute", 0);
     let file = "topics: {new: {}}\nacls: []";
-    assert_contains(&apply(&server, file, "--execute --prune", 1), "1 of 5 changes were made");
-    assert_contains(&apply(&server, file, "--execute --prune --only acls", 0), "3 changes made");
+    assert_contains(&apply(&server, file, "--execute --prune --allow-lockout", 1), "1 of 5 changes were made");
+    assert_contains(&apply(&server, file, "--execute --prune --only acls --allow-lockout", 0), "3 changes made");
     assert_contains(
         &apply(&server, file, "--execute --prune", 0),
         "- topic old\n0 to create, 0 to update, 1 to delete",

@@ -1,5 +1,7 @@
 //! The commands and tools for ACLs and quotas.
 
+mod lockout;
+
 use super::nodes::{assert_output, run_json};
 use super::*;
 

@@ -108,6 +108,15 @@ fn users_get_their_passwords_from_variables_and_files() {
     run(&secured, &format!("user list {}", login("b", "hunter3")));
     apply_in(&server, &dir, "team --execute --rewrite-secrets", 0);
     await_output(&secured, &format!("user list {}", login("b", "hunter4")), 0, "5000");
+    fs::write(dir.path().join("team/b"), "hunter5").unwrap();
+    // The variable with the password of `a` is not set.
+    let team = dir.path().join("team").display().to_string();
+    assert_output(&server, &format!("apply {team} --execute --rewrite-password b"), 0, "1 change made");
+    await_output(&secured, &format!("user list {}", login("b", "hunter5")), 0, "5000");
+    run(&secured, &format!("user list {}", login("c", "hunter4")));
+    for users in ["users: {c: {}}", "users: {}", "topics: {}"] {
+        assert_contains(&apply(&server, users, "--rewrite-password c", 1), "no password for user c");
+    }
     apply(&server, run(&server, "export --only users"), "--check --prune", 0);
 
     assert_rejected(&server, "users: {a: {}, new: {}} # needs `password`");

@@ -239,3 +239,22 @@ fn an_acl_that_never_matches_has_a_warning() {
         assert_eq!(admin.expect(&admin.submit("/acls", &acl), name).body.contains("alert warning"), has_warning);
     }
 }
+
+#[test]
+fn a_change_that_locks_its_user_out_needs_a_typed_confirmation() {
+    let (_server, site) = Site::embedded(with_sasl());
+    let admin = site.log_in("admin", "secret");
+    let user = "user=ops&mechanism=SCRAM-SHA-256";
+    let acl = "principal=User:ops&host=*&resource=cluster&pattern=literal&operation=all&permission";
+    admin.expect(&admin.submit("/users", &format!("{user}&password=p")), "ops");
+    admin.expect(&admin.submit("/acls", &format!("{acl}=allow")), "User:ops");
+
+    let ops = site.log_in("ops", "p");
+    ops.post("/users/delete", user).assert(428, "your own login");
+    ops.post("/users/delete", &format!("{user}&confirm=yes")).assert(428, "Type `lock out`");
+    ops.post("/acls/delete", &format!("{acl}=allow")).assert(428, "your own permission");
+    ops.post("/acls", &format!("{acl}=deny")).assert(428, "your own permission");
+
+    ops.submit("/users/delete", &format!("{user}&confirm=lock+out"));
+    admin.expect("/users", "No SCRAM users");
+}
