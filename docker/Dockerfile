@@ -19,6 +19,7 @@ RUN useradd --create-home --uid 1000 --shell /bin/bash appuser \
     && mkdir -p /opt/kafka/bin /opt/kafka/config /etc/kafka/docker /etc/kafka/secrets /mnt/shared/config /var/lib/kafka/data \
     && chown --recursive appuser /opt/kafka /etc/kafka /mnt/shared /var/lib/kafka \
     && chmod --recursive g+w /opt/kafka/config /var/lib/kafka \
+    && chmod o= /var/lib/kafka/data \
     && for name in data cluster secure secure-cluster; do ln -s /var/lib/kafka/data /milena-$name; done
 # A later chown would put a second copy of each file into the image.
 COPY --from=build --chown=appuser:0 /out/milena /opt/kafka/bin/milena

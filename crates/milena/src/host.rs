@@ -1,7 +1,8 @@
-//! What the host does to a node: it may delete its paths, keep the process from them, or limit its memory.
+//! What the host does to a node: it may delete its paths, keep the process from them, show them to other users, or limit its memory.
 
 pub mod cgroup;
 mod mounts;
+pub mod permissions;
 pub mod sandbox;
 mod temporary;
 

@@ -112,10 +112,20 @@ enum Command {
 
 fn main() -> ExitCode {
     signal::end_process_one_by_default();
+    let inherited_umask = host::permissions::restrict_umask();
     kubernetes::enable_providers();
     milena_objects::enable_msk_login();
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    tools::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse(&line)))
+    if let Some(code) = tools::run_tool(&line).or_else(|| completion::respond(&line, definition)) {
+        return code;
+    }
+
+    let arguments = parse(&line);
+    // These install files for all users.
+    if matches!(arguments.command, Command::InstallAliases(_) | Command::Man(_)) {
+        rustix::process::umask(inherited_umask);
+    }
+    run(arguments)
 }
 
 /// All commands, with the leading flags for help and completion.

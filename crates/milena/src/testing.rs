@@ -20,7 +20,9 @@ mod cluster;
 mod registry;
 
 use std::collections::BTreeMap;
+use std::fs::Permissions;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use milena_config::{BrokerConfig, Settings};
@@ -98,7 +100,9 @@ impl Options {
     fn create_dir(&self) -> TempDir {
         let memory = Path::new("/dev/shm");
         let place = if self.in_memory && memory.is_dir() { memory.to_owned() } else { isolation::temp_dir() };
-        TempDir::with_prefix_in("milena-", place).unwrap_or_else(|error| panic!("no folder: {error}"))
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("milena-").permissions(Permissions::from_mode(0o700));
+        builder.tempdir_in(place).unwrap_or_else(|error| panic!("no folder: {error}"))
     }
 }
 

@@ -147,7 +147,7 @@ fn run_node(
         crate::host::check_new_node(&config)?;
     }
     let monitor = Monitor::new(&config);
-    paths::report(arguments, &[(&config, &monitor)]);
+    paths::check(arguments, &[(&config, &monitor)]);
     let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
     set_registry(&mut settings, &mut config, http.registry_setting())?;
     let join = |list| {

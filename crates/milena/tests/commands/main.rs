@@ -13,6 +13,7 @@ mod defaults;
 mod doctor;
 mod ephemeral;
 mod escaping;
+mod file_modes;
 mod group_types;
 mod healing;
 mod hidden_topics;

@@ -2,6 +2,8 @@
 # Shared by the chart's scripts. All volumes are mounted beside that of the scripts.
 # An upgrade changes them in running pods too, so a container that restarts may lack the newer variables and volumes.
 set -o errexit -o nounset -o pipefail
+# The scripts write keys and passwords.
+umask o=
 
 root=$(cd "$(dirname "$0")/.." && pwd)
 run=$root/run

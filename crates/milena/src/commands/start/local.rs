@@ -46,7 +46,7 @@ pub(super) fn run(
     };
     cluster.without_effect().into_iter().for_each(|it| warn(&it.message));
     memory::report(cluster.monitors()[0].0);
-    paths::report(arguments, &cluster.monitors());
+    paths::check(arguments, &cluster.monitors());
     let mut http = HttpServers::start(&cluster.monitors(), &defaults)?;
     cluster.set_registry(http.registry_setting())?;
     let ready = signals.block_on(async |signal| cluster.start(async { report_signal(signal.await) }).await);

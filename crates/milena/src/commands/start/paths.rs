@@ -1,4 +1,4 @@
-//! The warnings about a lasting node's paths. A node of `--ephemeral` is meant to lose its data.
+//! Checks a node's paths before it starts.
 
 use milena_broker::PathWarning;
 use milena_config::BrokerConfig;
@@ -7,8 +7,13 @@ use milena_node::Monitor;
 use super::Arguments;
 use crate::host;
 
-/// Logs the warnings, and has the nodes report them to `doctor`.
-pub(super) fn report(arguments: &Arguments, nodes: &[(&BrokerConfig, &Monitor)]) {
+/// Closes the log directories to other users, logs the warnings, and has the nodes report them to `doctor`.
+pub(super) fn check(arguments: &Arguments, nodes: &[(&BrokerConfig, &Monitor)]) {
+    for (config, _) in nodes {
+        host::permissions::restrict_directories(config);
+    }
+
+    // Such a node is meant to lose its data.
     if arguments.ephemeral {
         return;
     }
