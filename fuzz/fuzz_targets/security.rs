@@ -38,7 +38,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     listener(true, &[("ssl.keystore.location", STORE), ("ssl.principal.mapping.rules", &format!("RULE:{text}"))]);
     sasl("PLAIN", &text);
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER"] {
-        let server = Arc::clone(sasl(mechanism, "user_a=b;").unwrap().sasl().unwrap());
+        let server = Arc::clone(sasl(mechanism, "user_a=b unsecuredLoginStringClaim_sub=a;").unwrap().sasl().unwrap());
         let mut exchange = server.begin(mechanism).unwrap();
         let _ = data.split(|byte| *byte == b'\n').try_for_each(|message| server.step(&mut exchange, message).map(drop));
     }

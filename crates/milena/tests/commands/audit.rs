@@ -286,12 +286,13 @@ fn a_switch_is_not_taken_for_a_file_name() {
 fn a_client_that_leaves_an_exchange_has_failed_only_if_it_was_rejected() {
     let log = Log::new();
     let module = |name| format!("org.apache.kafka.common.security.{name}LoginModule required;");
+    let unsigned = module("oauthbearer.OAuthBearer").replace(';', " unsecuredLoginStringClaim_sub=node;");
     let options = log
         .of(with_users(milena()))
         .listener("USERS")
         .set("sasl.enabled.mechanisms", "SCRAM-SHA-256,OAUTHBEARER")
         .set("listener.name.users.scram-sha-256.sasl.jaas.config", &module("scram.Scram"))
-        .set("listener.name.users.oauthbearer.sasl.jaas.config", &module("oauthbearer.OAuthBearer"));
+        .set("listener.name.users.oauthbearer.sasl.jaas.config", &unsigned);
     let mut server = options.start().unwrap();
     run(&server, "kafka-configs {at} --alter --user eve --add-config SCRAM-SHA-256=[password=secret]");
     nodes::await_output(&server, "user list", 0, "eve");

@@ -283,7 +283,8 @@ fn doctor_warns_of_certificates_and_open_listeners() {
 #[test]
 fn doctor_warns_of_unsigned_tokens() {
     let files = Files::new();
-    let jaas = "sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;";
+    let jaas = "sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+        unsecuredLoginStringClaim_sub=node;";
     files
         .format_single("SASL_SSL", &format!("sasl.enabled.mechanisms=OAUTHBEARER\nlistener.name.l.oauthbearer.{jaas}"));
     let doctor = format!("doctor --config {}/1.properties -o json", files.0.path().display());

@@ -177,7 +177,7 @@ impl SaslServer {
                 if !modules[0].is_for(mechanism) {
                     return Err(scoped.error(source, "OAUTHBEARER needs OAuthBearerLoginModule"));
                 }
-                self.unsecured = Some(UnsecuredValidator::new(options)?)
+                self.unsecured = Some(UnsecuredValidator::new(&scoped, &modules[0].options)?)
             }
             Mechanism::OAuthBearer => self.validator = Some(Validator::new(&scoped, &options)?),
             Mechanism::Gssapi => self.acceptor = Some(Acceptor::new(&scoped, source, &options)?),

@@ -12,9 +12,12 @@ use crate::seeded::{assert_mixed, mutate, rounds};
 use crate::{assert_invalid, node, properties};
 
 const JAAS: &str = "sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
+const HANDLER: &str = "sasl.server.callback.handler.class=\
+    org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
 
 fn server(options: &str) -> Arc<SaslServer> {
-    let settings = format!("sasl.enabled.mechanisms=OAUTHBEARER|listener.name.l.oauthbearer.{JAAS} {options};");
+    let settings =
+        format!("sasl.enabled.mechanisms=OAUTHBEARER|{HANDLER}|listener.name.l.oauthbearer.{JAAS} {options};");
     let node = node("SASL_PLAINTEXT", None, &properties(&settings.replace('~', "unsecuredValidator")));
     Arc::clone(node.listener("L").unwrap().unwrap().sasl().unwrap())
 }
@@ -62,4 +65,18 @@ fn the_login_module_of_another_mechanism_does_not_enable_unsigned_tokens() {
     let jaas = JAAS.replace("oauthbearer.OAuthBearer", "plain.Plain");
     let settings = format!("sasl.enabled.mechanisms=OAUTHBEARER|listener.name.l.oauthbearer.{jaas};");
     assert_invalid("SASL_PLAINTEXT", &settings, "needs OAuthBearerLoginModule");
+}
+
+#[test]
+fn unsigned_tokens_need_their_handler_or_one_of_their_options() {
+    let settings =
+        |options| format!("sasl.enabled.mechanisms=OAUTHBEARER|listener.name.l.oauthbearer.{JAAS} {options};");
+    for options in ["", "clientId=unsecured"] {
+        assert_invalid("SASL_PLAINTEXT", &settings(options), "OAuthBearerUnsecuredValidatorCallbackHandler");
+    }
+
+    for options in ["unsecuredLoginStringClaim_sub=a", "unsecuredValidatorRequiredScope=a"] {
+        let node = node("SASL_PLAINTEXT", None, &properties(&settings(options)));
+        assert!(node.listener("L").unwrap().unwrap().sasl().unwrap().accepts_unsigned_tokens());
+    }
 }

@@ -34,6 +34,12 @@ fn a_secured_listener_is_added_to_a_plaintext_node_and_removed() {
     alter(&elsewhere, 1, "in use");
     alter("listener.name.n.ssl.keystore.location=missing", 1, "cannot use \"missing\"");
     alter("listener.security.protocol.map=L:SSL,C:PLAINTEXT,N:SSL", 1, "Security protocol cannot be updated");
+    let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+    let unsigned = format!(
+        "listener.name.n.sasl.enabled.mechanisms=OAUTHBEARER
+        listener.name.n.oauthbearer.sasl.jaas.config={module} required;"
+    );
+    alter(&unsigned, 1, "would accept unsigned tokens");
     alter("", 0, "Completed");
     alter(&elsewhere, 1, "The address of listener N cannot change");
 

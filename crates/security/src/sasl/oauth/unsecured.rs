@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
+use super::validator::{PACKAGE, VALIDATOR};
 use super::{HANDLER, LOGIN_HANDLER, client_message, extensions, jwks};
 use crate::properties::{Properties, SecurityError, kafka_class};
 
@@ -32,7 +33,21 @@ impl UnsecuredValidator {
         properties.get(HANDLER).map_or(has_no_keys, |class| kafka_class(class) == Some(UNSECURED_VALIDATOR))
     }
 
-    pub(in crate::sasl) fn new(options: Properties) -> Result<Self, SecurityError> {
+    /// Unlike in Kafka, it must be chosen: by the handler, or by a JAAS option as in Kafka's tests and examples.
+    pub(in crate::sasl) fn new(
+        properties: &Properties,
+        options: &BTreeMap<String, String>,
+    ) -> Result<Self, SecurityError> {
+        if properties.get(HANDLER).is_none() && !options.keys().any(|option| option.starts_with("unsecured")) {
+            let reason = format!(
+                "without it, OAUTHBEARER would accept unsigned tokens, so any client could log in as any user; set it to \
+                 {PACKAGE}{VALIDATOR} and set {}, or for development to {PACKAGE}{UNSECURED_VALIDATOR}",
+                jwks::URL
+            );
+            return Err(properties.error(HANDLER, reason));
+        }
+
+        let options = Properties::from_iter(options);
         let skew_ms = options.number("unsecuredValidatorAllowableClockSkewMs", 0_u32)?;
         Ok(Self { options, skew_seconds: f64::from(skew_ms) / 1000.0 })
     }

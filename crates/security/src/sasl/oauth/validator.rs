@@ -12,6 +12,8 @@ use super::jwks::Jwks;
 use super::keys::{self, Key};
 use crate::properties::{Properties, SecurityError};
 
+pub(super) const PACKAGE: &str = "org.apache.kafka.common.security.";
+pub(super) const VALIDATOR: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
 /// The key of a claim's expected value, and the key that waives it.
 const ISSUER_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.issuer", "sasl.oauthbearer.allow.unverified.issuer"];
 const AUDIENCE_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.audience", "sasl.oauthbearer.allow.unverified.audience"];
@@ -31,12 +33,11 @@ pub(in crate::sasl) struct Validator {
 
 impl Validator {
     pub(in crate::sasl) fn new(properties: &Properties, options: &Properties) -> Result<Self, SecurityError> {
-        const VALIDATING: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
-        properties.check_class(HANDLER, &[VALIDATING])?;
+        properties.check_class(HANDLER, &[VALIDATOR])?;
         let validators = ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
         properties.check_class("sasl.oauthbearer.jwt.validator.class", &validators)?;
         if properties.get(HANDLER).is_none() {
-            let reason = format!("the default ignores the keys; use org.apache.kafka.common.security.{VALIDATING}");
+            let reason = format!("the default ignores the keys; use {PACKAGE}{VALIDATOR}");
             return Err(properties.error(HANDLER, reason));
         }
         let expected = |[key, waiver]: [&'static str; 2]| {
