@@ -105,6 +105,7 @@ spec:
             - {name: KAFKA_LOG_DIRS, value: /var/lib/kafka/data/logs}
             - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
+            # It has the names of topics, groups and users. If you add an authorizer, limit this port with a NetworkPolicy.
             - {name: KAFKA_MILENA_METRICS_LISTENER, value: "http://:9404"}
             # For `kubectl port-forward milena-0 9080`.
             - {name: KAFKA_MILENA_CONSOLE_LISTENER, value: "localhost:9080"}

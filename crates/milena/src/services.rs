@@ -24,9 +24,20 @@ pub const CONSOLE: &str = "milena.console.listener";
 pub const REGISTRY: &str = "milena.registry.listener";
 /// The setting with the address of the REST proxy, which is off unless it is set.
 pub const REST: &str = "milena.rest.listener";
+/// The value of [`METRICS`] with which a configuration file turns the default listener on.
+pub const DEFAULT: &str = "default";
+const DEFAULT_ADDRESS: &str = "127.0.0.1:9080";
 /// The setting of each other service, and its value on a node without a configuration file.
 pub const SERVICES: [(&str, &str); 3] =
-    [(CONSOLE, "127.0.0.1:9080"), (METRICS, "127.0.0.1:9080"), (REGISTRY, "127.0.0.1:8081")];
+    [(CONSOLE, DEFAULT_ADDRESS), (METRICS, DEFAULT_ADDRESS), (REGISTRY, "127.0.0.1:8081")];
+
+/// The address of the metrics. With [`DEFAULT`], they share the console's, if the node has one.
+pub fn metrics_address(config: &BrokerConfig) -> Option<&str> {
+    match config.milena_metrics_listener() {
+        Some(DEFAULT) => config.milena_console_listener().filter(|it| !it.is_empty()).or(Some(DEFAULT_ADDRESS)),
+        address => address,
+    }
+}
 
 /// Adds the metrics of a process's nodes to `out`. It blocks.
 ///

@@ -42,7 +42,12 @@ const ACCEPTED: &[(&str, &str)] = &[
         "tls.certManager.issuerRef.name=a,external.enabled=true,external.hosts={b,c,192.0.2.1}",
         "ipAddresses:\n    - 192.0.2.1",
     ),
-    ("serviceMonitor.enabled=true", "targetLabel: strimzi_io_name, replacement: shop-kafka"),
+    (
+        "serviceMonitor.enabled=true,networkPolicy.metrics[0].podSelector.matchLabels.a=b",
+        "targetLabel: strimzi_io_name, replacement: shop-kafka",
+    ),
+    ("serviceMonitor.enabled=true,networkPolicy.enabled=false", "kind: ServiceMonitor"),
+    ("serviceMonitor.enabled=true,auth.enabled=false", "- ports: [{port: 9404}]"),
     ("nameOverride=kafka", "shop-kafka-broker-0.shop-kafka-nodes."),
     ("fullnameOverride=events", "secretName: events-ca"),
     ("rollout.enabled=false", "rollingUpdate: {partition: 0}"),
@@ -76,6 +81,7 @@ const ACCEPTED: &[(&str, &str)] = &[
 /// Values, and a part of their error.
 const REJECTED: &[(&str, &str)] = &[
     ("relay.enabled=true,rack.enabled=true", "relay.enabled needs"),
+    ("serviceMonitor.enabled=true", "set networkPolicy.metrics"),
     ("brokers.replica=5", "replica"),
     ("healing.after=30", "after"),
     ("healing.throttle=fast", "throttle"),
@@ -142,6 +148,7 @@ fn render() -> Result<()> {
         let stale = renamed.lines().find(|line| line.contains("shop") && !line.contains("app.kubernetes.io/instance"));
         ensure!(stale.is_none(), "{file}.yaml ignores fullnameOverride in {stale:?}");
     }
+    ensure!(!helm("template shop .".to_owned())?.contains("[{port: 9404}]"), "other pods can read the metrics");
     for (values, part) in ACCEPTED {
         ensure!(helm(format!("template shop . --set {values}"))?.contains(part), "{values} does not render {part}");
     }

@@ -157,15 +157,15 @@ console:
     annotations: {}
 
 serviceMonitor:
-  enabled: false
+  enabled: false          # with auth.enabled, it needs networkPolicy.metrics
   interval: 30s
   labels: {}
 
-# Only the release's pods reach the ports between nodes. The lists have NetworkPolicy peers; an empty one admits everyone.
+# Only the release's pods reach the ports between nodes. The lists have NetworkPolicy peers.
 networkPolicy:
   enabled: true
-  clients: []             # the listeners for clients, the registry, the REST proxy and the console, so include their ingress controller
-  metrics: []
+  clients: []             # the listeners for clients, the registry, the REST proxy and the console, so include their ingress controller; empty admits everyone
+  metrics: []             # your scraper; empty admits only the release's pods, or everyone without auth.enabled
 
 # The pod that restarts the nodes after a change, each while all others are in sync. It also takes the brokers' keys from
 # podAnnotations on, and by default has their nodeSelector and tolerations.

@@ -1,5 +1,6 @@
 //! `milena start`.
 
+mod anonymous;
 mod auto_format;
 mod console;
 mod ephemeral;

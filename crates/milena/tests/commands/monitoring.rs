@@ -253,6 +253,29 @@ fn only_a_node_without_a_file_opens_the_default_port() {
 }
 
 #[test]
+fn with_an_authorizer_only_a_configured_listener_has_names() {
+    const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for (authorizer, is_default, has_names) in [(AUTHORIZER, true, false), (AUTHORIZER, false, true), ("", true, true)]
+    {
+        let address = format!("127.0.0.1:{}", ports::free());
+        let server = Options::new(Kind::Milena(binary().into()))
+            .set("authorizer.class.name", authorizer)
+            .set("super.users", "User:ANONYMOUS")
+            .set("milena.console.listener", &address)
+            .set("milena.metrics.listener", if is_default { "default" } else { &address })
+            .start()
+            .unwrap();
+        topic(&server, "merger", 1, "x\n");
+        run(&server, "consume merger -g lawyers --from beginning -e");
+
+        let metrics =
+            await_metrics(&address, &[("milena_ready", 1), ("kafka_server_replicamanager_offlinereplicacount", 0)]);
+        assert!(metrics.contains("request=\"Produce\""), "{metrics}");
+        assert_eq!(["merger", "lawyers"].map(|name| metrics.contains(name)), [has_names; 2], "{metrics}");
+    }
+}
+
+#[test]
 fn a_configured_listener_that_cannot_open_fails_the_start() {
     let (dir, taken) = (TempDir::new().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     for (address, message) in [

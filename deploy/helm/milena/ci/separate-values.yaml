@@ -9,5 +9,7 @@ external: {enabled: true, type: NodePort, firstNodePort: 9094, domain: kafka.tes
 serviceMonitor:
   enabled: true
   labels: {release: prometheus}
+networkPolicy:
+  metrics: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 healing: {enabled: true}
 minReadySeconds: 1

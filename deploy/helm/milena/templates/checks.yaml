@@ -17,6 +17,10 @@
 {{- fail "two ipFamilies need the ipFamilyPolicy PreferDualStack or RequireDualStack" }}
 {{- end }}
 
+{{- if and .Values.serviceMonitor.enabled .Values.auth.enabled .Values.networkPolicy.enabled (not .Values.networkPolicy.metrics) }}
+{{- fail "the network policy would block the ServiceMonitor's scrapes: set networkPolicy.metrics to Prometheus' pods, such as [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]" }}
+{{- end }}
+
 {{- $sources := list $tls.caSecret $tls.secret $tls.certManager.issuerRef | compact }}
 {{- if gt (len $sources) 1 }}
 {{- fail "set only one of tls.caSecret, tls.secret and tls.certManager.issuerRef" }}

@@ -17,10 +17,13 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- /* The metrics have no login, and name the topics, groups and users that ACLs hide. */}}
+    {{- if or .Values.networkPolicy.metrics (not .Values.auth.enabled) }}
     - ports: [{port: 9404}]
       {{- with .Values.networkPolicy.metrics }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- end }}
     {{- if .Values.external.enabled }}
     - ports:
         - {port: 9094}

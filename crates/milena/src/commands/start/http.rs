@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use milena::local_cluster::set_defaults;
-use milena::services::{Address, CONSOLE, METRICS, REGISTRY, REST, RegistryService, SERVICES, TlsAudit};
+use milena::services::{
+    Address, CONSOLE, DEFAULT, METRICS, REGISTRY, REST, RegistryService, SERVICES, TlsAudit, metrics_address,
+};
 use milena_audit::Via;
 use milena_cli::output::warn;
 use milena_config::{BrokerConfig, Settings};
@@ -32,6 +34,11 @@ impl DefaultListeners {
         });
         set_defaults(settings, "start", defaults);
         Self(unset.into_iter().map(|(key, _)| key).collect())
+    }
+
+    /// The metrics have no login, so they have the names that ACLs hide only at an address that the user has chosen.
+    fn hides_names(&self, config: &BrokerConfig) -> bool {
+        config.has_authorizer() && (self.0.contains(&METRICS) || config.milena_metrics_listener() == Some(DEFAULT))
     }
 
     /// Turns an error into a warning if it concerns only default listeners.
@@ -66,15 +73,16 @@ impl HttpServers {
         let configs = &Vec::from_iter(nodes.iter().map(|(config, _)| *config));
         let mut http = Self::default();
         let monitors = || nodes.iter().map(|(_, monitor)| Monitor::clone(monitor)).collect();
-        let mut metrics = Address::of(METRICS, config.milena_metrics_listener())?;
+        let mut metrics = Address::of(METRICS, metrics_address(config))?;
+        let hides_names = defaults.hides_names(config);
         if let Some(address) = Address::of(CONSOLE, config.milena_console_listener())?
             && (config.is_broker() || !defaults.0.contains(&CONSOLE))
             && let Some(console) = defaults.tolerate(&[CONSOLE], PendingConsole::new(config, monitor, address.host))?
         {
             let is_shared = metrics.take_if(|metrics| *metrics == address).is_some();
             let keys: &[&str] = if is_shared { &[CONSOLE, METRICS] } else { &[CONSOLE] };
-            let routes =
-                |hosts| Routes::handler(if is_shared { monitors() } else { Vec::new() }, Some(console.slot()), hosts);
+            let shared = || if is_shared { monitors() } else { Vec::new() };
+            let routes = |hosts| Routes::handler(shared(), hides_names, Some(console.slot()), hosts);
             if let Some(bound) = defaults.tolerate(keys, http.open(address, &routes, configs))? {
                 if !bound.ip().is_loopback() {
                     console.warn_of_exposure(address.is_tls);
@@ -85,8 +93,8 @@ impl HttpServers {
             }
         }
         if let Some(address) = metrics {
-            let bound = defaults
-                .tolerate(&[METRICS], http.open(address, &|hosts| Routes::handler(monitors(), None, hosts), configs))?;
+            let routes = |hosts| Routes::handler(monitors(), hides_names, None, hosts);
+            let bound = defaults.tolerate(&[METRICS], http.open(address, &routes, configs))?;
             http.metrics_url = bound.map(|bound| address.url(bound));
         }
         // After those, so that its default port yields to a configured one.
@@ -183,6 +191,8 @@ impl HttpServers {
 mod tests {
     use std::net::TcpListener;
 
+    use milena_config::effect::STANDARD_AUTHORIZER;
+
     use super::*;
 
     #[test]
@@ -203,6 +213,24 @@ mod tests {
             assert!(start(vec![CONSOLE, REGISTRY]).is_err());
             assert!(start(vec![CONSOLE, METRICS]).is_err());
         });
+    }
+
+    #[test]
+    fn an_authorizer_hides_names_unless_the_user_has_chosen_the_address() {
+        let packaged = include_str!("../../../../../deploy/debian/server.properties");
+        let edited = format!("{packaged}{METRICS}=127.0.0.1:9080");
+        for (file, is_hidden) in [(None, true), (Some(packaged), true), (Some(&edited), false)] {
+            let mut settings = Settings::new();
+            if let Some(text) = file {
+                settings.file("server.properties".as_ref(), text).unwrap();
+            }
+            settings.override_flag(&format!("authorizer.class.name={STANDARD_AUTHORIZER}")).unwrap();
+
+            let defaults = DefaultListeners::apply(None, &mut settings);
+            let config = BrokerConfig::load(&settings).unwrap();
+            assert_eq!(metrics_address(&config), Some("127.0.0.1:9080"));
+            assert_eq!(defaults.hides_names(&config), is_hidden, "{file:?}");
+        }
     }
 
     #[test]

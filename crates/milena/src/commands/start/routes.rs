@@ -12,7 +12,7 @@ use milena_node::Monitor;
 use milena_runtime::{Env, ThreadPool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{process, strimzi};
+use super::{anonymous, process, strimzi};
 
 /// Limit on the scrapes that are being collected or sent, because each can take many megabytes.
 const MAX_SCRAPES: usize = 4;
@@ -21,6 +21,8 @@ const MAX_SCRAPES: usize = 4;
 pub(super) struct Routes {
     /// Empty if it has no metrics.
     monitors: Vec<Monitor>,
+    /// Whether the metrics omit the series that name topics, groups, users or clients.
+    hides_names: bool,
     /// Filled once the node is ready.
     console: Option<Arc<OnceLock<Handler>>>,
     /// On loopback, the names that a scrape's `Host` header may have. Any web page could reach it by DNS rebinding.
@@ -46,12 +48,13 @@ impl AsRef<[u8]> for Scrape {
 impl Routes {
     pub(super) fn handler(
         monitors: Vec<Monitor>,
+        hides_names: bool,
         console: Option<Arc<OnceLock<Handler>>>,
         hosts: Option<Vec<String>>,
     ) -> Handler {
         let (scrapes, started) = (Arc::new(Semaphore::new(MAX_SCRAPES)), jiff::Timestamp::now().as_second());
         let collectors = Env::real().pool("scrape", MAX_SCRAPES).resident();
-        let routes = Arc::new(Self { monitors, console, hosts, scrapes, collectors, started });
+        let routes = Arc::new(Self { monitors, hides_names, console, hosts, scrapes, collectors, started });
         Arc::new(move |request| Box::pin(Arc::clone(&routes).handle(request)))
     }
 
@@ -109,6 +112,8 @@ impl Routes {
         process::collect(self.started, &mut out);
         collect_metrics(&self.monitors, &mut out)?;
         out.add_aliases(strimzi::aliases);
-        Ok(out.finish())
+
+        let text = out.finish();
+        Ok(if self.hides_names { anonymous::filter(&text) } else { text })
     }
 }
