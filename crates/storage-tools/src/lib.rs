@@ -7,4 +7,5 @@ pub mod journal;
 pub mod log;
 pub mod metadata_shell;
 pub mod restore;
+mod secrets;
 pub mod stored_configs;

@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// Subcommands of `milena log`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Prints the content of segments, indexes and snapshots, exactly as kafka-dump-log does.
+    /// Prints the content of segments, indexes and snapshots, as kafka-dump-log does, but without secrets.
     Dump(dump::Arguments),
     /// Checks logs, indexes, snapshots, checkpoints and remote segments; changes nothing
     Verify(verify::Arguments),

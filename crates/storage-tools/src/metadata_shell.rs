@@ -24,13 +24,16 @@ pub struct Arguments {
     /// A metadata snapshot, the first segment of the metadata log, or the directory __cluster_metadata-0.
     #[arg(long, short)]
     snapshot: PathBuf,
+    /// Shows passwords, SCRAM keys and mirrors' logins.
+    #[arg(long)]
+    show_secrets: bool,
     /// cat, find, ls or tree, with paths. Without it, the commands are read from standard input.
     command: Vec<String>,
 }
 
 /// Runs the given command, or else those on standard input.
-pub fn run(Arguments { snapshot, command }: Arguments) -> Result<ExitCode> {
-    let root = image::root(&load(&snapshot)?);
+pub fn run(Arguments { snapshot, show_secrets, command }: Arguments) -> Result<ExitCode> {
+    let root = image::root(&load(&snapshot)?, show_secrets);
     let mut shell = Shell::new(&root, command.is_empty());
     if !command.is_empty() {
         shell.run(&command);

@@ -77,6 +77,32 @@ fn secrets_are_hidden_and_default_quotas_are_shown() {
 }
 
 #[test]
+fn every_dump_has_secrets_only_with_the_flag() {
+    let mut server = server();
+    let settings = "listener.name.x.ssl.key.password=hunter1,plugin.login=hunter2,log.retention.ms=987654321";
+    run(&server, &format!("kafka-configs {{at}} --alter --broker 1 --add-config {settings}"));
+    run(&server, "kafka-configs {at} --alter --user eve --add-config SCRAM-SHA-256=[password=secret]");
+    server.stop().unwrap();
+    // The path of a copy does not show its kind.
+    let dir = tempfile::tempdir().unwrap();
+    let copy = dir.path().join("00000000000000000000.log");
+    fs::copy(server.data_dir().join("__cluster_metadata-0/00000000000000000000.log"), &copy).unwrap();
+
+    for (line, hidden_keys) in [
+        ("kafka-dump-log --files FILE --cluster-metadata-decoder FLAG", r#""serverKey":"[hidden]""#),
+        ("log dump FILE --print-data-log FLAG", "payload: [hidden]"),
+        ("kafka-metadata-shell FLAG --snapshot FILE tree /image", "serverKey=[hidden]"),
+    ] {
+        let dump = |flag| run(&server, &line.replace("FILE", copy.to_str().unwrap()).replace("FLAG", flag));
+        let hidden = dump("");
+        assert!(!hidden.contains("hunter") && hidden.contains(hidden_keys) && hidden.contains("987654321"), "{hidden}");
+
+        let shown = dump("--show-secrets");
+        assert!(shown.contains("hunter1") && shown.contains("hunter2") && !shown.contains("[hidden]"), "{shown}");
+    }
+}
+
+#[test]
 fn the_log_of_a_running_node_can_be_browsed() {
     let server = server();
     run(&server, "topic create t");

@@ -1,11 +1,11 @@
-//! The metadata image as a tree, with the paths and texts that Kafka's shell shows. Secrets are hidden.
+//! The metadata image as a tree, with the paths and texts that Kafka's shell shows.
 
 use std::collections::BTreeMap;
 
 use milena_cli::java_text::double;
 use milena_client::admin::{AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_config::broker::SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
-use milena_config::secrets::{HIDDEN, is_secret, redact};
+use milena_config::secrets::HIDDEN;
 use milena_kafka_tools::VERSION;
 use milena_metadata::{
     Acl, Broker, Controller, DelegationToken, Endpoint, Image, LeaderRecoveryState, METADATA_VERSION, Partition,
@@ -14,8 +14,10 @@ use milena_metadata::{
 use milena_types::{BrokerId, Offset};
 
 use super::tree::{Node, directory, file};
+use crate::secrets::redact_config;
 
-pub(super) fn root(image: &Image) -> Node {
+pub(super) fn root(image: &Image, shows_secrets: bool) -> Node {
+    let scram = |mechanism| scram(image, mechanism, shows_secrets);
     let brokers = directory(image.cluster().brokers().map(|it| (it.id, broker(it))));
     let controllers = directory(image.cluster().controllers().map(|it| (it.id, controller(it))));
     let next_producer_id = if image.next_producer_id() > 0 { image.next_producer_id() } else { -1 };
@@ -23,12 +25,12 @@ pub(super) fn root(image: &Image) -> Node {
         ("acls", directory([("byId", directory(image.acls().iter().map(|(id, it)| (id, acl(it)))))])),
         ("clientQuotas", quotas(image)),
         ("cluster", directory([("brokers", brokers), ("controllers", controllers)])),
-        ("configs", configs(image)),
+        ("configs", configs(image, shows_secrets)),
         ("delegationToken", directory(image.delegation_tokens().iter().map(|(id, it)| (id, token(id, it))))),
         ("features", features(image)),
         ("producerIds", directory([("nextProducerId", file(next_producer_id))])),
         ("provenance", provenance(image)),
-        ("scram", directory([("SCRAM-SHA-256", scram(image, 1)), ("SCRAM-SHA-512", scram(image, 2))])),
+        ("scram", directory([("SCRAM-SHA-256", scram(1)), ("SCRAM-SHA-512", scram(2))])),
         ("topics", topics(image)),
     ]);
     directory([("image", parts), ("local", directory([("commitId", file("unknown")), ("version", file(VERSION))]))])
@@ -113,11 +115,12 @@ fn listeners_and_features(listeners: &[Endpoint], features: &BTreeMap<String, Ve
     format!("listeners=[{}], supportedFeatures={{{}}}", join(listeners), join(features))
 }
 
-fn configs(image: &Image) -> Node {
+fn configs(image: &Image, shows_secrets: bool) -> Node {
     directory(image.configs().iter().map(|(resource, values)| {
         let separator = if resource.name.is_empty() { "" } else { ":" };
-        let values =
-            values.iter().map(|(key, value)| (key, if is_secret(key) { file(HIDDEN) } else { file(redact(value)) }));
+        let values = values.iter().map(|(key, value)| {
+            (key, if shows_secrets { file(value) } else { file(redact_config(resource.kind, key, value)) })
+        });
         (format!("{}{separator}{}", resource.kind.name(), resource.name), directory(values))
     }))
 }
@@ -151,9 +154,15 @@ fn provenance(image: &Image) -> Node {
     file(format!("offset {offset}, epoch {}, time {time}[UTC]", last.last_contained_epoch))
 }
 
-fn scram(image: &Image, mechanism: i8) -> Node {
+fn scram(image: &Image, mechanism: i8, shows_secrets: bool) -> Node {
+    let text = |bytes: &[u8]| match shows_secrets {
+        true => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+        false => HIDDEN.to_owned(),
+    };
     directory(image.scram().iter().filter(|(kind, ..)| *kind == mechanism).map(|(_, user, credential)| {
-        let keys = format!("salt={HIDDEN}, storedKey={HIDDEN}, serverKey={HIDDEN}");
+        let [salt, stored, server] =
+            [&credential.salt, &credential.stored_key, &credential.server_key].map(|it| text(it));
+        let keys = format!("salt={salt}, storedKey={stored}, serverKey={server}");
         (user, file(format!("ScramCredentialData({keys}, iterations={})", credential.iterations)))
     }))
 }

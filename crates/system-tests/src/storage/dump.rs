@@ -72,6 +72,8 @@ impl<'m> DumpTools<'m> {
         let mut args = vec!["--files".to_owned(), names.join(",")];
         args.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let theirs = self.kafka.run("DumpLogSegments", "", &args)?;
+        // Kafka's tool hides nothing.
+        args.extend(flags.contains(&"--cluster-metadata-decoder").then(|| "--show-secrets".to_owned()));
         let ours = java::run_output(Command::new(self.milena).arg("kafka-dump-log").args(&args))?;
         self.compared += 1;
         check_same_output(&theirs, &ours).with_context(|| format!("milena kafka-dump-log {}", args.join(" ")))?;

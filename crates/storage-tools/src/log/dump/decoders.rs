@@ -2,15 +2,16 @@
 
 use anyhow::{Context, Result, bail};
 use milena_cli::java_text;
-use milena_config::mirror::Mirror;
 use milena_config::secrets::HIDDEN;
+use milena_metadata::ConfigResourceType;
 use milena_operations::coordinator_records::{Decoded, Undecodable, decode_with_members};
 use milena_protocol::coordinator_record::Coordinator;
 use milena_protocol::{DecodeError, MetadataRecord};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::records::FormattedRecord;
 use super::remote;
+use crate::secrets::redact_config;
 
 /// The Java package of Kafka's decoders.
 const PACKAGE: &str = "org.apache.kafka.tools.api.";
@@ -40,6 +41,9 @@ pub(super) struct Arguments {
     /// Value decoder; same choices as --key-decoder-class
     #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = "StringDecoder")]
     value_decoder_class: Option<String>,
+    /// Prints the passwords, SCRAM keys and mirrors' logins in the records of __cluster_metadata
+    #[arg(long)]
+    show_secrets: bool,
 }
 
 impl Arguments {
@@ -52,7 +56,7 @@ impl Arguments {
         let flags = [
             (self.offsets_decoder, Parser::Coordinator(Coordinator::Group)),
             (self.transaction_log_decoder, Parser::Coordinator(Coordinator::Transaction)),
-            (self.cluster_metadata_decoder, Parser::ClusterMetadata),
+            (self.cluster_metadata_decoder, Parser::ClusterMetadata { shows_secrets: self.show_secrets }),
             (self.remote_log_metadata_decoder, Parser::RemoteLogMetadata),
             (self.share_group_state_decoder, Parser::Coordinator(Coordinator::Share)),
         ];
@@ -65,7 +69,8 @@ impl Arguments {
             return Ok(parser);
         }
         let value = Decoder::named(self.value_decoder_class.as_deref())?;
-        Ok(Parser::Plain { key: Decoder::named(self.key_decoder_class.as_deref())?, value })
+        let key = Decoder::named(self.key_decoder_class.as_deref())?;
+        Ok(Parser::Plain { key, value, shows_secrets: self.show_secrets })
     }
 }
 
@@ -103,9 +108,9 @@ impl Decoder {
 /// Formats the key and value of a record.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Parser {
-    Plain { key: Decoder, value: Decoder },
+    Plain { key: Decoder, value: Decoder, shows_secrets: bool },
     Coordinator(Coordinator),
-    ClusterMetadata,
+    ClusterMetadata { shows_secrets: bool },
     RemoteLogMetadata,
 }
 
@@ -116,7 +121,11 @@ impl Parser {
     /// As in Kafka's tool: too few bytes for a number, or a coordinator record without a key.
     pub(super) fn parse(&self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<FormattedRecord> {
         match self {
-            Parser::Plain { key: k, value: v } => {
+            // Only its content identifies a metadata record, because the file may be a copy.
+            Parser::Plain { shows_secrets: false, .. } if key.is_none() && value.is_some_and(has_secrets) => {
+                Ok((None, Some(HIDDEN.to_owned())))
+            }
+            Parser::Plain { key: k, value: v, .. } => {
                 Ok((key.map(|key| k.text(key)).transpose()?, value.map(|value| v.text(value)).transpose()?))
             }
             Parser::Coordinator(coordinator) => {
@@ -127,8 +136,8 @@ impl Parser {
                 };
                 Ok(coordinator_text(*coordinator, offset, key, value))
             }
-            Parser::ClusterMetadata => {
-                let text = metadata(value.unwrap_or_default());
+            Parser::ClusterMetadata { shows_secrets } => {
+                let text = metadata(value.unwrap_or_default(), *shows_secrets);
                 Ok((None, Some(text.unwrap_or_else(|error| format!("Error at {offset}, skipping. {error}")))))
             }
             Parser::RemoteLogMetadata => {
@@ -139,16 +148,34 @@ impl Parser {
     }
 }
 
-fn metadata(value: &[u8]) -> Result<String, DecodeError> {
-    let (mut record, version) = MetadataRecord::decode_framed(value)?;
-    if let MetadataRecord::Config(config) = &mut record
-        && Mirror::split_key(&config.name).is_some_and(|(_, setting)| Mirror::is_secret(setting))
-        && let Some(value) = &mut config.value
-    {
-        *value = HIDDEN.into();
+fn metadata(value: &[u8], shows_secrets: bool) -> Result<String, DecodeError> {
+    let (record, version) = MetadataRecord::decode_framed(value)?;
+    let mut data = record.to_json(version);
+    if !shows_secrets {
+        for (field, redacted) in secret_fields(&record) {
+            data[field] = redacted;
+        }
     }
-    let data = record.to_json(version);
     Ok(java_text::json(&json!({"type": constant_name(record.name()), "version": version, "data": data})))
+}
+
+fn has_secrets(value: &[u8]) -> bool {
+    MetadataRecord::decode_framed(value).is_ok_and(|(record, _)| !secret_fields(&record).is_empty())
+}
+
+/// The JSON fields of a record that have a secret, each with its replacement.
+fn secret_fields(record: &MetadataRecord<'_>) -> Vec<(&'static str, Value)> {
+    match record {
+        MetadataRecord::Config(config) => {
+            let value = config.value.as_deref().unwrap_or_default();
+            let redacted = redact_config(ConfigResourceType(config.resource_type), &config.name, value);
+            if value.is_empty() || redacted == value { Vec::new() } else { vec![("value", redacted.into())] }
+        }
+        MetadataRecord::UserScramCredential(_) => {
+            ["salt", "storedKey", "serverKey"].map(|field| (field, HIDDEN.into())).into()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// `FeatureLevelRecord` is `FEATURE_LEVEL_RECORD`.
@@ -180,6 +207,7 @@ fn coordinator_text(coordinator: Coordinator, offset: i64, key: &[u8], value: Op
 
 #[cfg(test)]
 mod tests {
+    use milena_config::mirror::Mirror;
     use milena_protocol::Writer;
     use milena_protocol::messages::ConfigRecord;
 
@@ -201,10 +229,15 @@ mod tests {
     fn a_mirrors_secret_is_hidden() {
         for (setting, is_shown) in [("client.sasl.jaas.config", false), ("bootstrap.servers", true)] {
             let name = Mirror::key("old", setting).into();
-            let record = ConfigRecord { name, value: Some("hunter2".into()), ..Default::default() };
+            let record = ConfigRecord {
+                resource_type: ConfigResourceType::BROKER.0,
+                name,
+                value: Some("hunter2".into()),
+                ..Default::default()
+            };
             let mut value = Writer::new();
             MetadataRecord::from(record).encode_framed(&mut value, 0).unwrap();
-            assert_eq!(metadata(&value.into_bytes()).unwrap().contains("hunter2"), is_shown);
+            assert_eq!(metadata(&value.into_bytes(), false).unwrap().contains("hunter2"), is_shown);
         }
     }
 

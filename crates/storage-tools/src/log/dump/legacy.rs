@@ -66,7 +66,8 @@ mod tests {
         let path = dir.path().join("00000000000000000000.log");
         std::fs::write(&path, include_bytes!("../../../../records/tests/data/legacy.log")).unwrap();
         let options = Options { deep: true, contents: true, metadata: true, max_bytes: i32::MAX };
-        let (parser, mut out) = (Parser::Plain { key: Decoder::Text, value: Decoder::Text }, Vec::new());
+        let parser = Parser::Plain { key: Decoder::Text, value: Decoder::Text, shows_secrets: false };
+        let mut out = Vec::new();
         dump(&path, &options, &parser, &mut out, &mut Findings::default()).unwrap();
         assert_eq!(String::from_utf8(out).unwrap(), include_str!("../../../../records/tests/data/legacy.dump"));
     }

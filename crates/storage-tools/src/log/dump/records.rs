@@ -333,7 +333,8 @@ mod tests {
             let path = dir.path().join(name);
             std::fs::write(&path, &bytes).unwrap();
             let mut findings = Findings::default();
-            dump(&path, &options, &Parser::ClusterMetadata, &mut Vec::new(), &mut findings).unwrap();
+            let parser = Parser::ClusterMetadata { shows_secrets: false };
+            dump(&path, &options, &parser, &mut Vec::new(), &mut findings).unwrap();
             assert_eq!(Vec::from_iter(findings.gaps.remove(0).1.into_values()), after_gaps, "{name}");
         }
     }
