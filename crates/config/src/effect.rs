@@ -135,11 +135,15 @@ fn is_read_at_opening(name: &str, listener: &Listener) -> bool {
         && secures(name, &listener.name, listener.protocol)
 }
 
-/// Whether a TLS key applies to the console, the metrics or the schema registry.
+/// Whether the console, the metrics, the schema registry or the REST proxy has TLS.
+pub fn serves_https(config: &BrokerConfig) -> bool {
+    let keys =
+        ["milena.console.listener", "milena.metrics.listener", "milena.registry.listener", "milena.rest.listener"];
+    keys.into_iter().any(|key| config.str(key).is_some_and(|address| address.starts_with("https://")))
+}
+
 fn secures_https(config: &BrokerConfig, name: &str) -> bool {
-    let is_https = |key| config.str(key).is_some_and(|address| address.starts_with("https://"));
-    name.trim_start_matches("listener.name.https.").starts_with("ssl.")
-        && ["milena.console.listener", "milena.metrics.listener", "milena.registry.listener"].into_iter().any(is_https)
+    name.trim_start_matches("listener.name.https.").starts_with("ssl.") && serves_https(config)
 }
 
 /// Whether `name` is a connection limit of a listener that the node opens. Kafka, too, requires the prefix in lower case.
