@@ -91,9 +91,16 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             let change = AccessChange { deleted_credentials: credentials.collect(), ..AccessChange::default() };
             lockout.check(admin, &change).await?;
 
+            // The caller's own credential goes last, because its connections close with it.
+            let (own_name, own_mechanism) = admin.client().password_login().unzip();
+            let mut names = names.clone();
+            names.sort_by_key(|name| Some(name.as_str()) == own_name);
+            let mut mechanisms = mechanisms.to_vec();
+            mechanisms.sort_by_key(|mechanism| Some(mechanism.name()) == own_mechanism);
+
             let mut results = ItemResults::new("deleted");
-            for name in names {
-                results.add(output, &format!("user {name}"), delete(admin, name, mechanisms).await);
+            for name in &names {
+                results.add(output, &format!("user {name}"), delete(admin, name, &mechanisms).await);
             }
             Ok(results.end(output))
         }

@@ -184,7 +184,10 @@ fn compare_user(name: &str, user: &User, is_caller: bool, mut current: Values, p
 /// A request can change only one credential of a user.
 pub(super) async fn write(admin: &Admin, name: &str, fields: &[Field]) -> Result<(), Error> {
     let password = fields.iter().find(|field| field.name == PASSWORD).and_then(|field| field.new.as_deref());
-    for field in fields {
+
+    // Deletions go last, because a user without any credential loses its connections and tokens.
+    let (set, deleted): (Vec<_>, Vec<_>) = fields.iter().partition(|field| field.new.is_some());
+    for field in set.into_iter().chain(deleted) {
         let Some(mechanism) = ScramMechanism::from_name(&field.name) else { continue };
         match field.new.as_ref().map(|value| value.trim_end_matches(UNIT).parse().expect("the plan has a number")) {
             Some(count) => admin.set_scram_credential(name, mechanism, password.unwrap_or_default(), count).await?,

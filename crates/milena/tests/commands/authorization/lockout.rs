@@ -40,13 +40,13 @@ fn login(server: &Server, user: &str) -> (Server, String) {
 
 #[test]
 fn deleting_the_own_login_needs_a_flag() {
-    let server = with_users(&["admin", "app"]);
+    let server = with_users(&["admin", "app", "last"]);
     let (secured, admin) = login(&server, "admin");
     assert_output(&secured, &format!("user delete app admin {admin}"), 1, "your own login, admin");
 
     run(&secured, &format!("user delete app {admin}"));
     run(&secured, &format!("user delete admin --mechanism SCRAM-SHA-256 {admin}"));
-    run(&secured, &format!("user delete admin --allow-lockout {admin}"));
+    run(&secured, &format!("user delete admin last --allow-lockout {admin}"));
     wait_until("the deletion", || !run(&server, "user list").contains("admin"));
 }
 
