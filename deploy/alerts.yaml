@@ -45,6 +45,20 @@ groups:
         annotations:
           summary: 'The quorum of {{ $labels.job }} keeps electing leaders. Check the voters'' disks and network.'
           runbook: docs/troubleshoot/alerts.md#milenafrequentcontrollerelections
+      - alert: MilenaCertificateExpiring
+        expr: max by (job, instance, kind) (milena_certificate_expiring) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A certificate ({{ $labels.kind }}) of {{ $labels.instance }} needs a renewal. Run milena doctor.'
+          runbook: docs/troubleshoot/alerts.md#milenacertificateexpiring
+      - alert: MilenaCertificateNearlyExpired
+        expr: max by (job, instance, kind) (milena_certificate_expiring * (milena_certificate_expiry_timestamp_seconds < bool time() + 3 * 86400)) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A certificate ({{ $labels.kind }}) of {{ $labels.instance }} expires within three days, or has expired.'
+          runbook: docs/troubleshoot/alerts.md#milenacertificatenearlyexpired
       - alert: MilenaOfflinePartitions
         expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m

@@ -2,7 +2,9 @@
 
 #![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
+mod certificates;
 mod commands {
+    pub mod certificate;
     pub mod console;
     pub mod install_aliases;
     pub mod man;
@@ -30,7 +32,7 @@ use milena_cli_admin::{
 };
 use milena_storage_tools::{log, restore};
 
-use crate::commands::{console, install_aliases, man, node_doctor, pod, start, storage};
+use crate::commands::{certificate, console, install_aliases, man, node_doctor, pod, start, storage};
 
 const NOTES: &str = "\
 Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.
@@ -97,6 +99,9 @@ enum Command {
     /// Prepares and inspects data directories.
     #[command(subcommand)]
     Storage(storage::Command),
+    /// Renews a node's certificate, and creates a new CA.
+    #[command(subcommand)]
+    Certificate(certificate::Command),
     /// Saves connection settings under a name.
     Profile(profile::Arguments),
     /// Creates symlinks named after Kafka's tools.
@@ -172,6 +177,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Kubernetes(command) => pod::run(&command),
         Command::Log(command) => log::run(&command),
         Command::Storage(command) => storage::run(&command),
+        Command::Certificate(command) => certificate::run(&command),
         Command::Profile(arguments) => profile::run(&arguments),
         Command::InstallAliases(arguments) => install_aliases::run(&arguments),
         Command::Completion(arguments) => completion::run(&arguments, definition),

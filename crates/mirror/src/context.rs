@@ -12,6 +12,7 @@ use milena_io::Rng;
 use milena_protocol::messages::MetadataRequest;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_rpc::RpcError;
+use milena_security::SecuredListener;
 use tokio::time::Instant;
 
 use crate::host::Host;
@@ -54,6 +55,8 @@ struct CachedClient {
     properties: Properties,
     mirror: Arc<Mirror>,
     loaded: Instant,
+    /// The client's stores, for the node's report on its certificates.
+    stores: Option<Arc<SecuredListener>>,
 }
 
 impl Context {
@@ -98,12 +101,21 @@ impl Context {
                 mirror.client.clone().into_iter().chain([address]).collect()
             }
         };
-        let client = match cached.take().filter(|cached| cached.properties == properties) {
-            Some(cached) => cached.client,
-            None => self.build(&properties)?,
+        let (client, stores) = match cached.take().filter(|cached| cached.properties == properties) {
+            Some(cached) => (cached.client, cached.stores),
+            None => (self.build(&properties)?, self.observe_stores(&properties)),
         };
-        *cached = Some(CachedClient { client: client.clone(), properties, mirror, loaded: Instant::now() });
+        if let Some(stores) = &stores {
+            stores.follow_files();
+        }
+        *cached = Some(CachedClient { client: client.clone(), properties, mirror, loaded: Instant::now(), stores });
         Ok(client)
+    }
+
+    fn observe_stores(&self, properties: &Properties) -> Option<Arc<SecuredListener>> {
+        let has_key = properties.iter().any(|(key, _)| key.starts_with("ssl.keystore."));
+        let name = format!("mirror {}", self.name);
+        has_key.then(|| self.host.env.security().observe(&name, false, &properties.iter().cloned().collect())).flatten()
     }
 
     fn build(&self, properties: &Properties) -> Result<Client, milena_client::Error> {

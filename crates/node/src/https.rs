@@ -6,7 +6,7 @@ use milena_config::BrokerConfig;
 use milena_http::TlsSource;
 use milena_security::{ListenerSpec, NodeSecurity, Properties, Protocol, SecurityError, ServerTls};
 
-const NAME: &str = "HTTPS";
+pub(crate) const NAME: &str = "HTTPS";
 
 /// The TLS of the console and the metrics.
 ///
@@ -21,8 +21,11 @@ pub fn https_source(config: &BrokerConfig) -> Result<TlsSource, SecurityError> {
 /// # Errors
 /// The first setting that cannot be used.
 pub fn https_source_for_logins(config: &BrokerConfig) -> Result<TlsSource, SecurityError> {
-    let inherited = config.effective().iter().filter(|(key, _)| *key != "ssl.client.auth");
-    Https::new(&inherited.collect()).map(Https::into_source)
+    Https::new(&properties_for_logins(config)).map(Https::into_source)
+}
+
+pub(crate) fn properties_for_logins(config: &BrokerConfig) -> Properties {
+    config.effective().iter().filter(|(key, _)| *key != "ssl.client.auth").collect()
 }
 
 #[derive(Clone)]

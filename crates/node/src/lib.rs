@@ -1,6 +1,7 @@
 //! A node: a broker, a controller or both in one process, with their startup and shutdown. This is the only crate that
 //! knows both sides.
 
+mod certificates;
 mod controller;
 mod controller_apis;
 mod directories;

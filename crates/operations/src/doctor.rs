@@ -1,5 +1,6 @@
 //! Checks a cluster for problems, and suggests fixes.
 
+mod certificates;
 mod cluster;
 mod coordinators;
 mod durability;
@@ -19,6 +20,7 @@ mod settings;
 mod share_waits;
 mod writes;
 
+pub use certificates::renewal_advice;
 pub use cluster::{check, connect_failure};
 pub use mirrors::check_mirrors;
 pub use paths::PATHS_CHECK;

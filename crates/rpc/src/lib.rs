@@ -33,7 +33,7 @@ pub use error::{AuthenticationCause, RpcError};
 pub use metrics::ConnectionMetrics;
 pub use peer::Peer;
 pub use race::{CONNECT_DELAY, first_success};
-pub use secured::SecuredConnector;
+pub use secured::{SecuredConnector, server_certificates};
 pub use throttle::Throttle;
 pub use transport::{Addresses, Connecting, Connector, Locating, Resolving, TcpConnector, Transport, plain_transport};
 pub use versions::NodeApiVersions;

@@ -12,6 +12,7 @@ use rustls::ClientConfig;
 
 use crate::certificate::Certificate;
 use crate::client::ClientSecurity;
+use crate::expiry::UsedCertificate;
 use crate::properties::{Properties, Protocol, SecurityError, read_file};
 use crate::sasl::{Accounts, Login, SaslServer};
 use crate::store::{KEYSTORE, STORE_KEYS, Stores, TRUSTSTORE, key_setting};
@@ -59,6 +60,7 @@ struct Tls {
     probe: Option<Arc<ClientConfig>>,
     /// Those of all keys.
     certificates: Vec<Certificate>,
+    used: Vec<UsedCertificate>,
     problem: Option<CertificateProblem>,
     is_problem_taken: bool,
 }
@@ -98,6 +100,7 @@ impl ListenerSpec {
             certificates: stores.identities.0.iter().map(|identity| identity.certificate.clone()).collect(),
             ..Tls::default()
         };
+        tls.used = UsedCertificate::of_stores(&stores, tls.server.as_ref().is_some_and(|server| server.is_mutual));
         tls.problem = roles::check(self, properties, &stores, tls.connect(&tls));
         Ok(tls)
     }
@@ -139,6 +142,17 @@ impl SecuredListener {
     /// The TLS configuration for the next accepted connection.
     pub fn tls(&self) -> Option<Arc<ServerTls>> {
         self.tls.lock().server.clone()
+    }
+
+    /// The certificates that the listener depends on.
+    pub fn certificates(&self) -> Vec<UsedCertificate> {
+        self.tls.lock().used.clone()
+    }
+
+    /// Loads the stores of [`NodeSecurity::observe`](crate::NodeSecurity::observe) if their files have changed.
+    pub fn follow_files(&self) {
+        // The component that uses the stores reports an error.
+        _ = self.reload(None);
     }
 
     /// Why peers may reject the node's certificate. It is returned once for each version of the stores.

@@ -1,11 +1,12 @@
 //! The security of all listeners of a node.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::client::ClientSecurity;
+use crate::expiry::UsedCertificate;
 use crate::listener::{ListenerSpec, SecuredListener, Target};
 use crate::properties::{Properties, Protocol, SecurityError};
 use crate::sasl::{Accounts, ScramLookup, ScramName};
@@ -19,6 +20,7 @@ pub struct NodeSecurity {
     accounts: Arc<Accounts>,
     /// The newest settings of a reload, because a listener may be inserted later with older ones. Locked during a reload.
     latest: Mutex<Option<Properties>>,
+    observed: Mutex<Vec<(String, Weak<SecuredListener>)>>,
 }
 
 impl NodeSecurity {
@@ -50,6 +52,31 @@ impl NodeSecurity {
         listeners.retain(|(other, _)| other.name != spec.name);
         listeners.extend(loaded.map(|listener| (spec, Ok(listener))));
         Ok(())
+    }
+
+    /// Adds the stores of another component, such as a mirror, to the [`certificates`](Self::certificates) for as long as
+    /// the result lives. `None` if they cannot be used.
+    pub fn observe(&self, name: &str, accepts: bool, properties: &Properties) -> Option<Arc<SecuredListener>> {
+        let protocol = Protocol { tls: true, sasl: false };
+        let stores =
+            self.load(ListenerSpec { name: name.to_owned(), protocol, accepts, target: None }, properties).ok()?;
+
+        let mut observed = self.observed.lock();
+        observed.retain(|(_, stores)| stores.strong_count() > 0);
+        observed.push((name.to_owned(), Arc::downgrade(&stores)));
+        Some(stores)
+    }
+
+    /// The certificates that the node depends on, each with the name of its listener or component. It reads no file.
+    pub fn certificates(&self) -> Vec<(String, UsedCertificate)> {
+        let observed = self.observed.lock().clone();
+        let observed = observed.into_iter().filter_map(|(name, stores)| Some((name, stores.upgrade()?)));
+
+        let mut all = Vec::new();
+        for (name, stores) in self.with_tls().chain(observed) {
+            all.extend(stores.certificates().into_iter().map(|certificate| (name.clone(), certificate)));
+        }
+        all
     }
 
     /// Unloads a listener that is closed.

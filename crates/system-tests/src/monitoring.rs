@@ -46,7 +46,9 @@ fn run(options: Options) -> Result<()> {
     }
     let store = tempfile::tempdir()?;
     let options = options.set("milena.remote.storage.url", &format!("file://{}", store.path().display()));
-    let (mut server, address) = start(options)?;
+    let key_store = cache::repository().join("crates/security/tests/data/unprotected.p12").display().to_string();
+    let options = options.set("milena.rest.listener", "https://127.0.0.1:0");
+    let (mut server, address) = start(options.set("listener.name.https.ssl.keystore.location", &key_store))?;
     let prometheus = Prometheus::start(server.dir(), &address, &deploy.join("alerts.yaml"))?;
     for line in [
         &format!("mirror create m --from {} --execute", source.addr()),
@@ -77,6 +79,7 @@ fn run(options: Options) -> Result<()> {
     mirror_alerts(&prometheus, &mut source, &server)?;
     slow_mirror_alerts(server.dir(), &deploy.join("alerts.yaml"))?;
     group_alerts(server.dir(), &deploy.join("alerts.yaml"))?;
+    certificate_alerts(server.dir(), &deploy.join("alerts.yaml"))?;
     server.kill()?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;
     Ok(())
@@ -151,6 +154,22 @@ fn group_alerts(dir: &Path, rules: &Path) -> Result<()> {
         [r#"ConsumerStuck",consumergroup="stuck"#, r#"ConsumerStuck",consumergroup="crashed"#, "ShareRecordsDiscarded"]
             .map(|labels| json!({"labels": format!(r#"{{alertname="Milena{labels}"}}"#), "value": 1}));
     expect_firing(dir, rules, &series, r#"sum by (alertname, consumergroup) (ALERTS{alertstate="firing"})"#, &firing)
+}
+
+/// A certificate that lasts only a day is not due, although it is always about to expire.
+fn certificate_alerts(dir: &Path, rules: &Path) -> Result<()> {
+    let mut series = Vec::new();
+    for (instance, days, is_due) in [("early", 20, 1), ("late", 2, 1), ("short-lived", 1, 0)] {
+        for (name, value) in [("expiry_timestamp_seconds", days * 86_400), ("expiring", is_due)] {
+            let name = format!(r#"milena_certificate_{name}{{instance="{instance}"}}"#);
+            series.push(json!({"series": name, "values": format!("{value}+0x80")}));
+        }
+    }
+
+    let firing = [("Expiring", "early"), ("Expiring", "late"), ("NearlyExpired", "late")].map(|(name, instance)| {
+        json!({"labels": format!(r#"{{alertname="MilenaCertificate{name}",instance="{instance}"}}"#), "value": 1})
+    });
+    expect_firing(dir, rules, &series, r#"sum by (alertname, instance) (ALERTS{alertstate="firing"})"#, &firing)
 }
 
 fn expect_firing(dir: &Path, rules: &Path, series: &[Value], query: &str, firing: &[Value]) -> Result<()> {

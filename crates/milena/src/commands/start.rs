@@ -44,7 +44,7 @@ use http::{DefaultListeners, HttpServers};
 use member::Controllers;
 use peer_tls::PeerTls;
 use rejoin::Rejoin;
-pub(crate) use secure::secure_config;
+pub(crate) use secure::{DEFAULT_DIR as DEFAULT_SECURE_DIR, secure_config};
 
 const INTERRUPTED: &str = "milena: stopped before it was ready";
 const STOPPED: &str = "milena: stopped in order; the next start has nothing to recover";

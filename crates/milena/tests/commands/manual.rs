@@ -139,7 +139,7 @@ const METRICS_HEAD: &str = "\
 
 <!-- Generated from a scrape: cargo xtask regenerate -->
 
-These are the metrics of a combined node with an object store, a schema registry, an audit log, a mirror, a quota and a
+These are the metrics of a combined node with an object store, a schema registry, an audit log, a mirror, a certificate, a quota and a
 group. [Metrics and probes](metrics.md) has their labels, and the names that clients' telemetry gets.
 
 | name | type | meaning |
@@ -168,7 +168,11 @@ fn the_reference_has_every_metric() {
         ("milena.remote.storage.url", &format!("file://{}", dir.path().join("store").display())),
         ("milena.audit.log", dir.path().join("audit.log").to_str().unwrap()),
         ("milena.registry.listener", &registry),
-        ("milena.rest.listener", "127.0.0.1:0"),
+        ("milena.rest.listener", "https://127.0.0.1:0"),
+        (
+            "listener.name.https.ssl.keystore.location",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../security/tests/data/unprotected.p12"),
+        ),
         ("offsets.topic.num.partitions", "1"),
     ]);
     milena_testkit::registry::await_ready(&registry).unwrap();

@@ -1,9 +1,12 @@
 //! Nodes and commands with TLS and SASL.
 
+mod certificates;
 mod clusters;
 mod failed_logins;
 mod kcat;
+mod life;
 mod listeners;
+mod machines;
 mod mirrors;
 mod msk;
 mod registry;

@@ -2,6 +2,7 @@
 //! change is applied before the broker sees it or its request gets a response.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
@@ -13,6 +14,7 @@ use milena_runtime::{Env, Fatal, Task};
 use milena_security::sasl::{ScramAccount, ScramCredential, ScramName, TokenSecret};
 use milena_security::{CertificateProblem, Properties, SecurityError, Severity, Target};
 
+use crate::certificates::Certificates;
 use crate::controller::ControllerTaskError;
 
 /// How often the files of the stores are read for changes.
@@ -30,7 +32,8 @@ pub(super) struct SecurityUpdater {
     unconfirmed: Option<Image>,
     /// The dynamic TLS and SASL settings that were applied last.
     dynamic: ConfigMap,
-    /// `None` while all listeners are PLAINTEXT. Ends when it is dropped.
+    certificates: Arc<Certificates>,
+    /// `None` while no listener has TLS or SASL. Ends when it is dropped.
     watcher: Option<Task>,
 }
 
@@ -43,9 +46,10 @@ impl SecurityUpdater {
             has_caught_up: false,
             unconfirmed: None,
             dynamic: ConfigMap::new(),
+            certificates: Certificates::start(env, config),
             watcher: None,
         };
-        if env.security().specs().next().is_none() {
+        if env.security().specs().next().is_none() && !updater.certificates.has_https() {
             return Ok(updater);
         }
         updater.watch().map_err(ControllerTaskError::Thread)?;
@@ -80,9 +84,11 @@ impl SecurityUpdater {
 
     fn watch(&mut self) -> io::Result<()> {
         let watched = self.env.clone();
+        let certificates = Arc::clone(&self.certificates);
         let watcher = self.env.spawn("security", |shutdown| async move {
             while shutdown.sleep(WATCH_INTERVAL).await {
                 watched.reload_stores(None);
+                certificates.check();
                 log_warnings(&watched);
                 for error in watched.security().refresh_keys() {
                     tracing::warn!("keeping the previous keys for SASL: {error}");

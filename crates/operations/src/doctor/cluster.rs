@@ -188,6 +188,7 @@ async fn data(
     let mut of_memory = Findings::default();
     let mut of_producers = Findings::default();
     let mut of_durability = Findings::default();
+    let mut of_certificates = Findings::default();
     let (factors, (has_share_groups, mirrors), open, relays, moves, ..) = tokio::join!(
         replication_factors(admin, &brokers),
         groups,
@@ -202,6 +203,7 @@ async fn data(
         Box::pin(super::policies::check(admin, &brokers, topics, &mut of_policies)),
         Box::pin(super::producers::check(admin, topics, reports, &mut of_producers)),
         Box::pin(super::durability::check(admin, topics, &mut of_durability)),
+        Box::pin(super::certificates::check(admin, &brokers, &mut of_certificates)),
         log_dirs(admin, &brokers, reports, findings),
     );
     partitions(topics, &moves, findings);
@@ -210,6 +212,7 @@ async fn data(
     internal_topics(topics, registered, &factors, has_share_groups, findings);
     coordinators::hanging_transactions(&open, &mirrors, &mut of_transactions);
     findings.append([of_transactions, of_groups, of_settings, of_memory, of_policies, of_acls, of_mirrors]);
+    findings.append([of_certificates]);
     relay::check(&relays, findings);
 }
 

@@ -16,6 +16,8 @@ use crate::certificate::{Certificate, name};
 pub(crate) struct Identity {
     pub(super) key: Arc<CertifiedKey>,
     pub(crate) certificate: Certificate,
+    /// The same certificate, and its issuers.
+    pub(crate) chain: Vec<Certificate>,
     /// The canonical subjects and issuers of the chain.
     names: Vec<Vec<Vec<String>>>,
 }
@@ -30,6 +32,7 @@ impl Identity {
         Self {
             key: Arc::new(CertifiedKey::new(chain.iter().map(|it| it.der.clone()).collect(), key)),
             certificate: chain[0].clone(),
+            chain: chain.to_vec(),
             names: chain.iter().flat_map(|it| [it.canonical_subject.clone(), it.canonical_issuer.clone()]).collect(),
         }
     }

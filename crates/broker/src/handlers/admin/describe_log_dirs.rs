@@ -1,6 +1,7 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
-//! Milena's tagged fields turn the request into one of six reports instead; see [`Query`].
+//! Milena's tagged fields turn the request into one of seven reports instead; see [`Query`].
 
+mod certificates;
 mod clients;
 mod recovery;
 mod relay;
@@ -50,7 +51,7 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
     Handler::Later(serve),
 );
 
-/// The seven requests that share this API. A request with several tagged fields counts as the first that applies.
+/// The eight requests that share this API. A request with several tagged fields counts as the first that applies.
 enum Query {
     /// Replication between racks, for one topic or, if the name is empty, for all.
     Relay { topic: String },
@@ -62,6 +63,8 @@ enum Query {
     Clients(clients::Filter),
     /// The broker's totals over this time.
     History(Duration),
+    /// The TLS certificates.
+    Certificates,
     /// The broker's health: see `recovery`.
     Recovery,
     /// Kafka's request. Its list of partitions may be long, so the reader thread decodes that.
@@ -90,6 +93,8 @@ impl Query {
             Self::Clients(query.into())
         } else if request.history_ms > 0 {
             Self::History(Duration::from_millis(request.history_ms.unsigned_abs()))
+        } else if request.include_certificates {
+            Self::Certificates
         } else if request.include_recovery {
             Self::Recovery
         } else {
@@ -110,6 +115,7 @@ fn serve(request: OwnedRequest, (DirectoryReaders(threads), reporters): State) -
             let response = DescribeLogDirsResponse { history: reporters.history.report(span), ..Default::default() };
             ready(frame(|out| request.call().respond(out, &response)))
         }
+        Query::Certificates => Box::pin(certificates::serve(request, reporters)),
         Query::Recovery => ready(frame(|out| request.call().respond(out, &recovery::report(&reporters)))),
         Query::Directories => run_on(&threads, request, &reporters, describe_directories),
     }

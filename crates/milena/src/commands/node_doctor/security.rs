@@ -1,18 +1,12 @@
 //! Checks the certificates and the authentication of a node's listeners.
 
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 
 use milena_config::BrokerConfig;
 use milena_config::broker::Listener;
 use milena_io::{Clock, RealClock};
-use milena_operations::doctor::{Findings, Level};
+use milena_operations::doctor::{Findings, Level, renewal_advice};
 use milena_security::NodeSecurity;
-
-const DAY_SECONDS: i64 = 24 * 60 * 60;
-/// A certificate is reported when it has less than this, and less than a quarter of its lifetime, left. Automatic
-/// renewals usually leave a third.
-const EXPIRY_SECONDS: i64 = 30 * DAY_SECONDS;
 
 pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &mut Findings) {
     for user in config.super_users().filter(|user| user.split(',').skip(1).any(|it| it.trim().starts_with("User:"))) {
@@ -44,11 +38,15 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
         if let Some(problem) = secured.as_ref().and_then(|secured| secured.take_problem()) {
             warn(problem.error.to_string(), "A node of a cluster may fail to start. See `docs/reference/security.md`.");
         }
+        for used in secured.iter().flat_map(|secured| secured.certificates()) {
+            if let Some(problem) = used.problem(RealClock::new().now_ms() / 1000) {
+                let name =
+                    if used.is_authority { format!("the CA {:?}", used.subject) } else { "its certificate".into() };
+                warn(format!("{name} {problem}"), renewal_advice(used.is_authority));
+            }
+        }
         let tls = secured.and_then(|secured| secured.tls());
         let Some(certificate) = tls.as_ref().map(|tls| &tls.certificate) else { continue };
-        if let Some(problem) = expiry(&certificate.validity, RealClock::new().now_ms() / 1000) {
-            warn(format!("its certificate {problem}"), "Replace the key store. A running node loads the new file.");
-        }
         let mut advertised = config.advertised_listeners().iter().chain(config.advertised_controller_listeners());
         let Some(Listener { host, .. }) = advertised.find(|it| it.name == listener.name && !it.host.is_empty()) else {
             continue;
@@ -70,29 +68,4 @@ fn is_open(config: &BrokerConfig, Listener { name, host, protocol, .. }: &Listen
     let is_mutual =
         protocol.has_tls() && config.for_listener(name, "ssl.client.auth").text().as_deref() == Some("required");
     !(is_local || is_mutual || protocol.has_sasl())
-}
-
-fn expiry(validity: &RangeInclusive<i64>, now: i64) -> Option<String> {
-    let (start, end) = (*validity.start(), *validity.end());
-    match end - now {
-        _ if now < start => Some("is not valid yet".to_owned()),
-        ..0 => Some("has expired".to_owned()),
-        left if left < EXPIRY_SECONDS.min((end - start) / 4) => {
-            Some(format!("expires at {}", jiff::Timestamp::from_second(end).ok()?))
-        }
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_certificate_is_reported_in_the_last_part_of_its_life() {
-        let at = |days, today| expiry(&(0..=days * DAY_SECONDS), today * DAY_SECONDS);
-        assert_eq!([at(365, 334), at(90, 65), at(1, 0)], [None, None, None]);
-        assert_eq!(at(365, 336).unwrap(), "expires at 1971-01-01T00:00:00Z");
-        assert_eq!([at(1, -1).unwrap(), at(1, 2).unwrap()], ["is not valid yet", "has expired"]);
-    }
 }

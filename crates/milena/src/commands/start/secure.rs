@@ -1,5 +1,5 @@
 //! `milena start --secure`: sets up a node or a local cluster with TLS, SCRAM and ACLs. Nothing is written until the
-//! settings are valid, and the cluster of `--join` has accepted the node's certificate.
+//! settings are valid. Until the cluster of `--join` has accepted the node's certificate, only a new join secret is.
 
 mod directory;
 mod secret;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use milena::local_cluster::{Layout, LocalCluster, is_empty, node_count, replication_defaults};
+use milena::local_cluster::{Layout, LocalCluster, node_count, replication_defaults};
 use milena_cli::failure::usage;
 use milena_cli::settings;
 use milena_config::{BrokerConfig, Settings};
@@ -19,15 +19,16 @@ use milena_node::check_supported;
 use super::member::{self, Controllers};
 use super::peer_tls::PeerTls;
 use super::{Arguments, bind, host_and_port, print_line};
-use directory::{ADMIN_FILE, Credentials, SERVER_FILE, absolute, security_settings};
-use secret::JoinSecret;
+use crate::certificates::{AUTHORITY_KEY_FILE, JoinSecret, keep_renewed};
+use directory::{ADMIN_FILE, Credentials, SERVER_FILE, absolute, kept_secret, security_settings};
 pub(super) use secret::SecretArguments;
 
-const DEFAULT_DIR: &str = "milena-secure";
+/// The directory of a node without `--data-dir`.
+pub(crate) const DEFAULT_DIR: &str = "milena-secure";
 /// How long the first node of a list waits for the others, while the user takes its secret to them.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(600);
-const NEEDS_SECRET: &str = "a new node needs the join secret that the first node has printed: \
-    set MILENA_JOIN_SECRET or --join-secret, or give --join-secret-file a file with it or a copy of the cluster's ca.key";
+const NEEDS_SECRET: &str =
+    "a new node needs the join secret: give --join-secret-file a copy of the first node's ca.key";
 
 /// The configuration file of a secure node with this `--data-dir`.
 pub(crate) fn secure_config(data_dir: Option<&str>) -> PathBuf {
@@ -54,6 +55,7 @@ pub(super) fn prepare(arguments: &Arguments, sources: &mut settings::Arguments) 
         let is_same = lists.map(|it| format!("{},", it.value)).any(|list| expected.iter().any(|it| list.contains(it)));
         ensure!(is_same, "{} has another address than {listen}: edit it, and omit --listen", file.display());
     }
+    keep_renewed(dir.as_ref())?;
     print_line(format_args!("milena: connect as admin with {}", admin_option(dir.as_ref())));
     Ok(())
 }
@@ -89,8 +91,9 @@ pub(super) fn prepare_cluster(layout: &Layout<'_>, shared: &Settings) -> Result<
     let servers = cluster.addresses().join(",");
     let format = |users: Vec<_>| cluster.format(layout, &BTreeMap::new(), &users);
     if is_new(dir)? {
+        let secret = kept_secret(dir)?.map_or_else(JoinSecret::generate, Ok)?;
         let dir = absolute(dir)?;
-        let credentials = Credentials::new(&JoinSecret::generate()?, host, config)?;
+        let credentials = Credentials::new(&secret, host, config)?;
         credentials.write(&dir, &security_settings(&dir), &servers, format)?;
     } else {
         let tls = check_supported(config)?.listener("CLIENT")?.and_then(|listener| listener.tls());
@@ -102,6 +105,7 @@ pub(super) fn prepare_cluster(layout: &Layout<'_>, shared: &Settings) -> Result<
         format(Vec::new())?;
         directory::update_servers(dir, &servers)?;
     }
+    keep_renewed(dir)?;
     print_line(format_args!("milena: connect as admin with {}", admin_option(dir)));
     Ok(cluster)
 }
@@ -118,8 +122,9 @@ pub(super) fn check(config: &BrokerConfig) -> Result<()> {
 
 fn is_new(dir: &Path) -> Result<bool> {
     let is_new = !dir.join(SERVER_FILE).exists();
+    let mut entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     ensure!(
-        !is_new || is_empty(dir),
+        !is_new || entries.all(|it| it.file_name() == AUTHORITY_KEY_FILE || it.file_name() == "lost+found"),
         "{} has files but no {SERVER_FILE}: --secure needs an empty --data-dir",
         dir.display()
     );
@@ -143,14 +148,22 @@ fn create(dir: &str, listen: Option<&str>, arguments: &Arguments, sources: &sett
     let controller = format!("{host}:{}", port + 1);
     let join = arguments.join.as_deref();
     let given = if arguments.node_id.is_some() { arguments.secret.read()? } else { None };
-    let is_first = arguments.node_id.is_some() && given.is_none();
-    if is_first && join.is_some_and(|list| member::addresses(list).next() != Some(&controller)) {
+    let kept = kept_secret(dir.as_ref())?;
+    if let Some((given, kept)) = given.as_ref().zip(kept.as_ref()) {
+        let is_same = given.admin_password() == kept.admin_password();
+        ensure!(is_same, "{dir}/{AUTHORITY_KEY_FILE} is another join secret than the given one: remove one of them");
+    }
+    let leads_list = join.is_none_or(|list| member::addresses(list).next() == Some(&controller));
+    let is_first = arguments.node_id.is_some() && given.is_none() && leads_list;
+    let known = given.or(kept);
+    if known.is_none() && !leads_list {
         return Err(usage!("--secure --join: {NEEDS_SECRET}"));
     }
+
     let text = node_settings(dir, host, port, arguments, &sources.settings_with("")?);
     let config = load_new(&text, arguments.node_id, sources.clone())?;
     ensure!(join.is_some() || config.is_controller(), "a node that is only a broker needs --node-id and --join");
-    let secret = given.map_or_else(JoinSecret::generate, Ok)?;
+    let secret = known.map_or_else(JoinSecret::generate, Ok)?;
     let credentials = Credentials::new(&secret, host, &config)?;
     let mut found = None;
     if let Some(list) = join {
@@ -160,7 +173,8 @@ fn create(dir: &str, listen: Option<&str>, arguments: &Arguments, sources: &sett
         if is_first {
             controllers.check_security().context(NEEDS_SECRET)?;
             controllers.timeout = HANDOVER_TIMEOUT;
-            print_secret(&secret, list);
+            credentials.write_secret(dir)?;
+            report_secret(dir, list);
         }
         found = member::find_cluster(&config, &controllers).with_context(|| format!("--join {list}"))?;
     }
@@ -172,7 +186,7 @@ fn create(dir: &str, listen: Option<&str>, arguments: &Arguments, sources: &sett
         Ok(())
     })?;
     if is_first && join.is_none() {
-        print_secret(&secret, &controller);
+        report_secret(dir, &controller);
     }
     Ok(())
 }
@@ -187,11 +201,12 @@ fn bootstrap_servers(own: String, join: Option<&str>) -> String {
     servers.join(",")
 }
 
-fn print_secret(secret: &JoinSecret, join: &str) {
-    print_line(format_args!("milena: join secret: {}", secret.to_hex()));
+/// Names only the file, because the output of a node is its log.
+fn report_secret(dir: &str, join: &str) {
+    print_line(format_args!("milena: the join secret is in {dir}/{AUTHORITY_KEY_FILE}"));
     print_line(format_args!(
-        "milena: it gives full access, and is printed only once. To add a node, put it in MILENA_JOIN_SECRET and run \
-         `milena start --secure --node-id ID --listen HOST:PORT --join {join}`"
+        "milena: it gives full access. To add a node, copy it there and run \
+         `milena start --secure --node-id ID --listen HOST:PORT --join {join} --join-secret-file FILE`"
     ));
 }
 

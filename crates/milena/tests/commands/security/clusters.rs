@@ -1,54 +1,15 @@
 //! `milena start --secure` with `--nodes` and with `--join`.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use super::machines::{Machines, admin, forms_of};
 use super::*;
-use crate::nodes::{outcome, port_range};
+use crate::nodes::outcome;
 
-const SECRET_LINE: &str = "milena: join secret: ";
+const SECRET_LINE: &str = "milena: the join secret is in ";
 const OTHER_SECRET: &str =
     "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-
-/// The directories and ports of up to three nodes.
-struct Machines {
-    files: Files,
-    first_port: u16,
-}
-
-impl Machines {
-    fn new() -> Self {
-        Self { files: Files::new(), first_port: port_range(9) }
-    }
-
-    /// `step` is 0 for clients, 1 for the controller and 2 for brokers.
-    fn address(&self, id: u16, step: u16) -> String {
-        format!("127.0.0.1:{}", self.first_port + 3 * (id - 1) + step)
-    }
-
-    fn dir(&self, id: u16) -> PathBuf {
-        self.files.0.path().join(id.to_string())
-    }
-
-    fn spawn(&self, id: u16, arguments: &str, secret: &str) -> Process {
-        let line = format!("--node-id {id} --data-dir {id} --listen {} {arguments}", self.address(id, 0));
-        Process::spawn_with(self.files.0.path(), &line, &[("MILENA_JOIN_SECRET", secret)])
-    }
-
-    fn join(&self, id: u16, arguments: &str, secret: &str) -> Process {
-        self.spawn(id, &format!("--secure --join {} {arguments}", self.address(1, 1)), secret)
-    }
-
-    /// Connects to node 1 with the files of node 2.
-    fn wait_until_healthy(&self, brokers: u16, voters: u16) {
-        let line = format!("cluster health --wait 60 --brokers {brokers} --voters {voters} {}", admin(&self.dir(2)));
-        run(&at(&self.address(1, 0)), &line);
-    }
-}
-
-fn admin(dir: &Path) -> String {
-    format!("--command-config {}/admin.properties", dir.display())
-}
 
 fn assert_private(dir: &Path) {
     for (name, mode) in [(".", 0o700), ("ca.key", 0o600), ("node.pem", 0o600), ("admin.properties", 0o600)] {
@@ -89,13 +50,14 @@ fn a_local_cluster_enforces_acls_and_restarts_only_secured() {
 fn nodes_join_with_the_secret_and_restart_without_it() {
     let machines = Machines::new();
     let mut first = machines.spawn(1, "--secure", "").ready();
-    let secret = first.line(SECRET_LINE);
+    assert_eq!(Path::new(&first.line(SECRET_LINE)), machines.dir(1).join("ca.key"));
+    let secret = forms_of(&machines.secret()).remove(0);
     let file = machines.files.write("secret", &format!("\u{feff} {secret}\r\n"));
     let broker = machines.join(2, &format!("--join-secret-file {file} --override process.roles=broker"), OTHER_SECRET);
     let controller = machines.join(3, "--join-secret-file 1/ca.key --override process.roles=controller", "");
     let others = [broker, controller].map(Process::ready);
     machines.wait_until_healthy(2, 2);
-    assert!(others.iter().all(|node| !node.log().contains(&secret)));
+    assert!(others.iter().chain([&first]).all(|node| !node.log().contains(&secret)));
     (1..=3).for_each(|id| assert_private(&machines.dir(id)));
     drop((first, others));
 
@@ -109,10 +71,10 @@ fn nodes_join_with_the_secret_and_restart_without_it() {
 #[test]
 fn a_node_without_the_secret_is_rejected_and_writes_nothing() {
     let machines = Machines::new();
-    let mut first = machines.spawn(1, "--secure", "").ready();
-    let secret = first.line(SECRET_LINE);
+    let _first = machines.spawn(1, "--secure", "").ready();
+    let secret = forms_of(&machines.secret()).remove(0);
     machines.join(2, "", "").exits(2, "needs the join secret");
-    machines.join(2, "", &secret[2..]).exits(2, "expected the 96 hex digits");
+    machines.join(2, "", &secret[2..]).exits(2, "or 96 hex digits");
     machines.join(2, &format!("--join-secret {OTHER_SECRET}"), &secret).exits(1, "the join secret does not verify");
     machines.spawn(2, &format!("--join {}", machines.address(1, 1)), &secret).exits(1, "add --secure");
     machines.spawn(2, &format!("--join-secret {secret}"), "").exits(2, "--secure");
@@ -133,11 +95,16 @@ fn a_node_without_the_secret_is_rejected_and_writes_nothing() {
 }
 
 #[test]
-fn the_first_node_of_a_list_prints_the_secret_and_needs_it_on_a_new_disk() {
+fn the_first_node_of_a_list_keeps_its_secret_and_needs_it_on_a_new_disk() {
     let machines = Machines::new();
     let list = format!("--secure --join {}", [1, 2, 3].map(|id| machines.address(id, 1)).join(","));
     let mut first = machines.spawn(1, &list, "");
-    let secret = first.line(SECRET_LINE);
+    first.line(SECRET_LINE);
+    let secret = machines.secret();
+    first.line("milena: waiting");
+    drop(first);
+    machines.spawn(1, &list, OTHER_SECRET).exits(1, "is another join secret than the given one");
+    let mut first = machines.spawn(1, &list, "");
     first.line("milena: waiting");
     machines.spawn(2, &list, "").exits(2, "needs the join secret");
     machines.spawn(2, &list, OTHER_SECRET).exits(1, "the join secret does not verify");

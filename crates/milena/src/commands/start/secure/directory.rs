@@ -1,8 +1,7 @@
 //! The directory of `--secure`: certificates, and the settings of the nodes and of `admin`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
-use std::io::Write;
+use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{self, Path};
 
@@ -10,12 +9,12 @@ use anyhow::{Context, Result};
 use milena_cli::failure::usage;
 use milena_config::BrokerConfig;
 use milena_config::effect::STANDARD_AUTHORIZER;
+use milena_config::properties::read_text;
 use milena_format::parse_scram;
 use milena_io::RealRng;
 use milena_protocol::messages::UserScramCredentialRecord;
-use tempfile::NamedTempFile;
 
-use super::secret::{Certificates, JoinSecret};
+use crate::certificates::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, Certificates, JoinSecret, NODE_FILE, write};
 
 pub(super) const SERVER_FILE: &str = "server.properties";
 pub(super) const ADMIN_FILE: &str = "admin.properties";
@@ -50,6 +49,16 @@ super.users=User:admin;User:CN=node
     )
 }
 
+/// The secret in a new directory, from the user or from a first start that has waited for other nodes in vain.
+pub(super) fn kept_secret(dir: &Path) -> Result<Option<JoinSecret>> {
+    let path = dir.join(AUTHORITY_KEY_FILE);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let text = read_text(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    JoinSecret::parse(&text).map(Some).with_context(|| format!("{} is not a join secret", path.display()))
+}
+
 /// The credentials of a directory that has yet to be written.
 pub(super) struct Credentials {
     pub(super) certificates: Certificates,
@@ -64,6 +73,12 @@ impl Credentials {
         let certificates = secret.issue(Vec::from_iter(hosts));
         let certificates = certificates.with_context(|| format!("creating a certificate for {host}"))?;
         Ok(Self { certificates, password: secret.admin_password() })
+    }
+
+    /// Creates the directory with only the join secret.
+    pub(super) fn write_secret(&self, dir: &str) -> Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(|| format!("creating {dir}"))?;
+        write(dir.as_ref(), AUTHORITY_KEY_FILE, &self.certificates.authority_key)
     }
 
     /// Creates the directory. `format` formats its log directories, with these users if the cluster is new.
@@ -84,11 +99,10 @@ sasl.mechanism=SCRAM-SHA-512
 sasl.jaas.config={LOGIN_MODULE} username=\"admin\" password=\"{password}\";
 "
         );
-        DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(|| format!("creating {dir}"))?;
+        self.write_secret(dir)?;
         let dir = Path::new(dir);
-        write(dir, "ca.crt", &certificates.authority)?;
-        write(dir, "ca.key", &certificates.authority_key)?;
-        write(dir, "node.pem", &format!("{}{}", certificates.node_key, certificates.node))?;
+        write(dir, AUTHORITY_FILE, &certificates.authority)?;
+        write(dir, NODE_FILE, &format!("{}{}", certificates.node_key, certificates.node))?;
         write(dir, ADMIN_FILE, &admin)?;
         format(vec![parse_scram(&format!("SCRAM-SHA-512=[name=admin,password={password}]"), &mut RealRng)?])?;
         // Written last, so that an interrupted setup is not taken for a complete one.
@@ -102,16 +116,4 @@ pub(super) fn update_servers(dir: &Path, servers: &str) -> Result<()> {
     let new = format!("{SERVERS}{servers}");
     let old = text.lines().find(|line| line.starts_with(SERVERS) && *line != new);
     old.map_or(Ok(()), |old| write(dir, ADMIN_FILE, &text.replace(old, &new)))
-}
-
-/// Writes and fsyncs a file atomically. Like every temporary file, it has the mode 0600.
-fn write(dir: &Path, name: &str, text: &str) -> Result<()> {
-    let path = dir.join(name);
-    let written = NamedTempFile::new_in(dir).and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(&path)?;
-        File::open(dir)?.sync_all()
-    });
-    written.with_context(|| format!("writing {}", path.display()))
 }
