@@ -80,9 +80,15 @@ impl AccessChange {
             return is_lost.then(|| Lockout::OwnPermission(user.to_owned()));
         }
 
-        if !after.administrators_with_password().is_empty() {
+        // An administrator's other credential may be for a mechanism that no listener has.
+        let mut remaining = after.administrators_with_password();
+        for (user, _) in self.deleted_credentials.iter().filter(|it| before.credentials.contains(it)) {
+            remaining.remove(&principal(user));
+        }
+        if !remaining.is_empty() {
             return None;
         }
+
         let mut lost = before.administrators_with_password();
         if after.administrators_by_acl().is_empty() {
             lost.extend(before.administrators_by_acl());
@@ -173,6 +179,14 @@ mod tests {
             credentials: users.into_iter().map(|user| (user.to_owned(), ScramMechanism::Sha512)).collect(),
             acls: acls.into_iter().map(acl).collect(),
         }
+    }
+
+    #[test]
+    fn one_of_two_credentials_of_the_only_administrator_may_be_its_only_login() {
+        let mut before = access("admin");
+        before.credentials.push(("admin".to_owned(), ScramMechanism::Sha256));
+        let change = AccessChange { deleted_credentials: access("admin").credentials, ..AccessChange::default() };
+        assert!(change.compare(&before, None).is_some());
     }
 
     #[test]
