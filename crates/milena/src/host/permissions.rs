@@ -17,9 +17,9 @@ pub fn restrict_umask() -> Mode {
     inherited
 }
 
-/// Removes the rights of others from the node's log directories, which also covers the older files in them.
+/// Removes the rights of others from the node's log directories and its `file://` store, which also covers the older files in them.
 pub fn restrict_directories(config: &BrokerConfig) {
-    for dir in config.all_dirs() {
+    for dir in config.all_dirs().into_iter().chain(super::store_dir(config)) {
         // The start creates a missing directory, or reports why it cannot.
         if dir.is_dir()
             && let Err(error) = restrict(&dir)
@@ -36,7 +36,8 @@ fn restrict(dir: &Path) -> io::Result<()> {
     }
 
     // A wrong setting may name a directory such as /var/lib, which the start then rejects.
-    if dir.join("meta.properties").exists() || fs::read_dir(dir)?.next().is_none() {
+    if ["meta.properties", "+milena"].iter().any(|name| dir.join(name).exists()) || fs::read_dir(dir)?.next().is_none()
+    {
         fs::set_permissions(dir, Permissions::from_mode(metadata.mode() & 0o7770))?;
     }
     Ok(())

@@ -39,6 +39,7 @@ fn a_node_creates_nothing_that_others_can_use() {
     let dir = TempDir::new().unwrap();
     let [data, store] = ["data", "store"].map(|name| dir.path().join(name));
     create_dir(&data, 0o775);
+    create_dir(&store, 0o775);
     let address = format!("127.0.0.1:{}", ports::free());
     let line = format!(
         "start --listen {address} --data-dir data {NO_HTTP} --remote-storage file://{}
