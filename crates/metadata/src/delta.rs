@@ -44,7 +44,7 @@ pub struct Delta {
     pub scram: BTreeSet<(i8, String)>,
     /// Delegation tokens set or removed.
     pub delegation_tokens: BTreeSet<String>,
-    /// The users and tokens among those that were revoked.
+    /// The credentials and tokens among those that were revoked.
     pub revoked: Revoked,
     /// Whether a producer id block was allocated.
     pub producer_ids: bool,

@@ -33,12 +33,12 @@ impl Delta {
 impl Revoked {
     /// The revocations that lead from `old` to `new`. A user that was deleted and created again has only a new password here.
     pub fn between(old: &Image, new: &Image) -> Self {
-        let users = old.scram.iter().filter(|(_, user, _)| new.scram.mechanisms_of(user).next().is_none());
+        let credentials = old.scram.iter().filter(|(mechanism, user, _)| new.scram.get(*mechanism, user).is_none());
         let tokens = old.delegation_tokens.iter().filter(|(id, before)| {
             new.delegation_tokens.get(id).is_none_or(|token| token.expires_at() < before.expires_at())
         });
         Self {
-            users: users.map(|(_, user, _)| user.to_owned()).collect(),
+            credentials: credentials.map(|(mechanism, user, _)| (mechanism, user.to_owned())).collect(),
             tokens: tokens.map(|(id, _)| id.to_owned()).collect(),
         }
     }

@@ -393,11 +393,8 @@ impl ImageBuilder {
     fn remove_scram(&mut self, mechanism: i8, user: &str) {
         let key = (mechanism, user.to_owned());
         self.image.scram.entries.remove_mut(&key);
-        self.delta.scram.insert(key);
-
-        if self.image.scram.mechanisms_of(user).next().is_none() {
-            self.delta.revoked.users.insert(user.to_owned());
-        }
+        self.delta.scram.insert(key.clone());
+        self.delta.revoked.credentials.insert(key);
     }
 
     fn set_token(&mut self, r: &DelegationTokenRecord<'_>) {

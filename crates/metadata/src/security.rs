@@ -138,8 +138,8 @@ impl DelegationTokens {
 /// The accounts whose open connections must close.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revoked {
-    /// The users that have lost their last SCRAM credential, even if a later record has created them again.
-    pub users: BTreeSet<String>,
+    /// The mechanism and the user of each deleted SCRAM credential, even if a later record has created it again.
+    pub credentials: BTreeSet<(i8, String)>,
     /// The ids of the tokens that were removed, or that expire earlier than their sessions may assume.
     pub tokens: BTreeSet<String>,
 }

@@ -113,9 +113,7 @@ impl Context {
     }
 
     fn observe_stores(&self, properties: &Properties) -> Option<Arc<SecuredListener>> {
-        let has_key = properties.iter().any(|(key, _)| key.starts_with("ssl.keystore."));
-        let name = format!("mirror {}", self.name);
-        has_key.then(|| self.host.env.security().observe(&name, false, &properties.iter().cloned().collect())).flatten()
+        self.host.env.security().observe(&format!("mirror {}", self.name), false, &properties.iter().cloned().collect())
     }
 
     fn build(&self, properties: &Properties) -> Result<Client, milena_client::Error> {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_config::BrokerConfig;
 use milena_config::effect::serves_https;
+use milena_config::{BrokerConfig, properties};
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_runtime::Env;
 use milena_security::SecuredListener;
@@ -16,28 +16,38 @@ const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 pub(crate) struct Certificates {
     env: Env,
-    /// The stores of the HTTP listeners, if one has TLS.
-    https: Option<Arc<SecuredListener>>,
+    /// The stores of the HTTP listeners and of the console's client, if they have any.
+    stores: Vec<Arc<SecuredListener>>,
     /// The day of the last check, and the warnings of that day.
     logged: Mutex<(i64, BTreeSet<String>)>,
 }
 
 impl Certificates {
     pub(crate) fn start(env: &Env, config: &BrokerConfig) -> Arc<Self> {
-        let observe = || env.security().observe(https::NAME, true, &https::properties_for_logins(config));
-        let https = serves_https(config).then(observe).flatten();
-        env.metrics().register(Arc::new(Self { env: env.clone(), https, logged: Mutex::default() }))
+        let mut stores = Vec::new();
+        if serves_https(config) {
+            stores.extend(env.security().observe(https::NAME, true, &https::properties_for_logins(config)));
+        }
+
+        // The console reports a file that it cannot read.
+        let file = config.milena_console_client_config().filter(|path| !path.is_empty());
+        if let Some(Ok(client)) = file.map(|path| properties::read(path.as_ref())) {
+            stores.extend(env.security().observe(
+                "console",
+                false,
+                &client.iter().map(|it| (&it.name, &it.value)).collect(),
+            ));
+        }
+        env.metrics().register(Arc::new(Self { env: env.clone(), stores, logged: Mutex::default() }))
     }
 
-    pub(crate) fn has_https(&self) -> bool {
-        self.https.is_some()
+    pub(crate) fn has_stores(&self) -> bool {
+        !self.stores.is_empty()
     }
 
     /// Logs each certificate that needs a renewal, once a day. It reads files.
     pub(crate) fn check(&self) {
-        if let Some(https) = &self.https {
-            https.follow_files();
-        }
+        self.env.security().follow_observed();
 
         let now = self.env.now_ms() / 1000;
         let (day, logged) = &mut *self.logged.lock();
@@ -56,13 +66,14 @@ impl Certificates {
 }
 
 impl Collector for Certificates {
-    /// No label has a subject, because a subject may be the name of a user.
+    /// No label has a subject or the name of a mirror, because the default listener has these series too.
     fn collect(&self, out: &mut Exposition) {
         let now = self.env.now_ms() / 1000;
         let mut series = BTreeMap::new();
         for (purpose, certificate) in self.env.security().certificates() {
             let kind = if certificate.is_authority { "authority" } else { "node" };
-            let (end, is_due) = series.entry((purpose, kind)).or_insert((i64::MAX, false));
+            let component = purpose.split(' ').next().unwrap_or_default().to_owned();
+            let (end, is_due) = series.entry((component, kind)).or_insert((i64::MAX, false));
             *end = (*end).min(*certificate.validity.end());
             *is_due |= certificate.problem(now).is_some();
         }

@@ -49,6 +49,8 @@ pub struct SecuredListener {
     tls: Mutex<Tls>,
     /// Held during a reload, so a reactor never takes it.
     source: Mutex<Source>,
+    /// Keeps the key store for the identity provider among the node's certificates.
+    pub(crate) provider_stores: Option<Arc<Self>>,
 }
 
 #[derive(Default, Clone)]
@@ -136,7 +138,7 @@ impl SecuredListener {
         let own_login = login.as_ref().ok().and_then(Option::as_deref);
         let sasl = sasl.map(|server| Arc::new(server.with_own_login(own_login)));
         let source = Mutex::new(Source { properties, fingerprint, should_retry: false });
-        Ok(Self { spec, sasl, login, tls: Mutex::new(tls), source })
+        Ok(Self { spec, sasl, login, tls: Mutex::new(tls), source, provider_stores: None })
     }
 
     /// The TLS configuration for the next accepted connection.

@@ -1,5 +1,6 @@
 //! The security of all listeners of a node.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use crate::client::ClientSecurity;
 use crate::expiry::UsedCertificate;
 use crate::listener::{ListenerSpec, SecuredListener, Target};
 use crate::properties::{Properties, Protocol, SecurityError};
-use crate::sasl::{Accounts, ScramLookup, ScramName};
+use crate::sasl::{Accounts, ScramLookup};
+use crate::store::key_setting;
 
 type Entry = (ListenerSpec, Result<Arc<SecuredListener>, SecurityError>);
 
@@ -39,7 +41,11 @@ impl NodeSecurity {
     }
 
     fn load(&self, spec: ListenerSpec, properties: &Properties) -> Result<Arc<SecuredListener>, SecurityError> {
-        SecuredListener::new(spec, properties, Arc::clone(&self.accounts)).map(Arc::new)
+        let name = format!("OAuth {}", spec.name);
+        let mut listener = SecuredListener::new(spec, properties, Arc::clone(&self.accounts))?;
+        let options = listener.sasl().and_then(|sasl| sasl.provider_options.as_ref());
+        listener.provider_stores = options.and_then(|options| self.observe(&name, false, options));
+        Ok(Arc::new(listener))
     }
 
     /// Loads a listener in place of one with its name. Open connections keep the old one.
@@ -55,8 +61,11 @@ impl NodeSecurity {
     }
 
     /// Adds the stores of another component, such as a mirror, to the [`certificates`](Self::certificates) for as long as
-    /// the result lives. `None` if they cannot be used.
+    /// the result lives. `None` if they have no key, or cannot be used.
     pub fn observe(&self, name: &str, accepts: bool, properties: &Properties) -> Option<Arc<SecuredListener>> {
+        if !accepts && properties.get(key_setting(properties)).is_none() {
+            return None;
+        }
         let protocol = Protocol { tls: true, sasl: false };
         let stores =
             self.load(ListenerSpec { name: name.to_owned(), protocol, accepts, target: None }, properties).ok()?;
@@ -69,14 +78,20 @@ impl NodeSecurity {
 
     /// The certificates that the node depends on, each with the name of its listener or component. It reads no file.
     pub fn certificates(&self) -> Vec<(String, UsedCertificate)> {
-        let observed = self.observed.lock().clone();
-        let observed = observed.into_iter().filter_map(|(name, stores)| Some((name, stores.upgrade()?)));
-
         let mut all = Vec::new();
-        for (name, stores) in self.with_tls().chain(observed) {
+        for (name, stores) in self.with_tls().chain(self.observed()) {
             all.extend(stores.certificates().into_iter().map(|certificate| (name.clone(), certificate)));
         }
         all
+    }
+
+    /// Loads the [observed](Self::observe) stores whose files have changed.
+    pub fn follow_observed(&self) {
+        self.observed().for_each(|(_, stores)| stores.follow_files());
+    }
+
+    fn observed(&self) -> impl Iterator<Item = (String, Arc<SecuredListener>)> {
+        self.observed.lock().clone().into_iter().filter_map(|(name, stores)| Some((name, stores.upgrade()?)))
     }
 
     /// Unloads a listener that is closed.
@@ -114,9 +129,10 @@ impl NodeSecurity {
         self.accounts.set(lookup);
     }
 
-    /// Ends the sessions of an account, and its logins in progress. The credentials must have been replaced before.
-    pub fn revoke(&self, name: ScramName<'_>) {
-        self.accounts.revoke(name);
+    /// Ends the sessions and the logins in progress of these SCRAM credentials, by mechanism and user, and of these tokens.
+    /// The credentials must have been replaced before.
+    pub fn revoke(&self, credentials: &BTreeSet<(i8, String)>, tokens: &BTreeSet<String>) {
+        self.accounts.revoke(credentials, tokens);
     }
 
     /// Checks new settings of the node, for the listeners whose stores the `changed` keys belong to.

@@ -379,17 +379,17 @@ fn entries_can_be_removed() {
 }
 
 #[test]
-fn a_user_is_revoked_with_its_last_credential_even_if_the_same_commit_creates_it_again() {
+fn a_deleted_credential_is_revoked_even_if_the_same_commit_creates_it_again() {
     let remove = |mechanism| RemoveUserScramCredentialRecord { name: "u".into(), mechanism }.into();
     let second = || UserScramCredentialRecord { name: "u".into(), mechanism: 2, ..Default::default() }.into();
     let revoked = |records: &[MetadataRecord<'_>]| {
         let (image, delta) = apply(&full(), records);
-        [delta, Delta::between(&full(), &image)].map(|delta| delta.revoked.users.contains("u"))
+        [delta, Delta::between(&full(), &image)].map(|delta| delta.revoked.credentials.contains(&(1, "u".into())))
     };
 
     assert_eq!(revoked(&[scram("u")]), [false, false]);
-    assert_eq!(revoked(&[second(), remove(1)]), [false, false]);
-    assert_eq!(revoked(&[second(), remove(1), remove(2)]), [true, true]);
+    assert_eq!(revoked(&[second(), remove(2)]), [false, false]);
+    assert_eq!(revoked(&[second(), remove(1)]), [true, true]);
     assert_eq!(revoked(&[remove(1), scram("u")]), [true, false]);
 }
 

@@ -49,7 +49,7 @@ impl SecurityUpdater {
             certificates: Certificates::start(env, config),
             watcher: None,
         };
-        if env.security().specs().next().is_none() && !updater.certificates.has_https() {
+        if env.security().specs().next().is_none() && !updater.certificates.has_stores() {
             return Ok(updater);
         }
         updater.watch().map_err(ControllerTaskError::Thread)?;
@@ -117,7 +117,7 @@ impl SecurityUpdater {
         self.set_credentials(log.image());
         let missed = self.unconfirmed.take().map(|unconfirmed| Revoked::between(&unconfirmed, log.image()));
         for revoked in missed.iter().chain(updates.iter().map(|update| &update.loaded.delta.revoked)) {
-            self.revoke(revoked);
+            self.env.security().revoke(&revoked.credentials, &revoked.tokens);
         }
 
         if is_first && self.may_start_behind && self.dynamic != self.dynamic_in(log.image()) {
@@ -154,13 +154,6 @@ impl SecurityUpdater {
         let mut own = own.map(|own| ConfigMap::clone(own)).unwrap_or_default();
         own.retain(|key, _| is_security(listener_base(key).unwrap_or(key)));
         own
-    }
-
-    fn revoke(&self, Revoked { users, tokens }: &Revoked) {
-        let users = users.iter().map(|user| ScramName::User(user));
-        for name in users.chain(tokens.iter().map(|id| ScramName::Token(id))) {
-            self.env.security().revoke(name);
-        }
     }
 
     fn set_credentials(&self, image: &Image) {

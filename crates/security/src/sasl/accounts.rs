@@ -3,7 +3,7 @@
 //! A login gets its [`Revocation`] together with the credential. So one that is still in progress cannot miss a deletion,
 //! and a user that is created again does not revive the sessions of the deleted one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -36,7 +36,7 @@ pub struct Accounts(Mutex<State>);
 struct State {
     lookup: Option<Box<ScramLookup>>,
     /// These two have only accounts that exist, so the metadata bounds them.
-    users: BTreeMap<String, Revocation>,
+    credentials: BTreeMap<(i8, String), Revocation>,
     tokens: BTreeMap<String, Revocation>,
 }
 
@@ -53,19 +53,19 @@ impl Accounts {
     pub(super) fn watch(&self, scram: ScramMechanism, name: ScramName<'_>) -> Option<(ScramAccount, Revocation)> {
         let mut state = self.0.lock();
         let account = state.lookup.as_ref()?(scram, name)?;
-        let entry = match name {
-            ScramName::User(user) => state.users.entry(user.to_owned()),
-            ScramName::Token(id) => state.tokens.entry(id.to_owned()),
+        let revocation = match name {
+            ScramName::User(user) => state.credentials.entry((scram.id(), user.to_owned())).or_default(),
+            ScramName::Token(id) => state.tokens.entry(id.to_owned()).or_default(),
         };
-        Some((account, entry.or_default().clone()))
+        Some((account, revocation.clone()))
     }
 
-    pub(crate) fn revoke(&self, name: ScramName<'_>) {
-        let revocation = match name {
-            ScramName::User(user) => self.0.lock().users.remove(user),
-            ScramName::Token(id) => self.0.lock().tokens.remove(id),
-        };
-        if let Some(Revocation(signal)) = revocation {
+    pub(crate) fn revoke(&self, credentials: &BTreeSet<(i8, String)>, tokens: &BTreeSet<String>) {
+        let mut state = self.0.lock();
+        let mut revoked = Vec::from_iter(credentials.iter().filter_map(|key| state.credentials.remove(key)));
+        revoked.extend(tokens.iter().filter_map(|id| state.tokens.remove(id)));
+
+        for Revocation(signal) in revoked {
             signal.set(()).expect("it is set only when it leaves the map");
         }
     }

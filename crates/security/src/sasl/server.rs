@@ -61,6 +61,8 @@ pub struct SaslServer {
     accounts: Arc<Accounts>,
     /// The SCRAM user with which this node logs in at the same listener of other nodes.
     own_user: Option<String>,
+    /// The JAAS options of OAUTHBEARER, which have the stores for the identity provider.
+    pub(crate) provider_options: Option<Properties>,
     token_keys: KeyCache,
     verified: http::VerifiedPasswords,
     validator: Option<Validator>,
@@ -137,6 +139,7 @@ impl SaslServer {
             passwords: BTreeMap::new(),
             accounts,
             own_user: None,
+            provider_options: None,
             token_keys: KeyCache::default(),
             verified: http::VerifiedPasswords::default(),
             validator: None,
@@ -179,7 +182,10 @@ impl SaslServer {
                 }
                 self.unsecured = Some(UnsecuredValidator::new(&scoped, &modules[0].options)?)
             }
-            Mechanism::OAuthBearer => self.validator = Some(Validator::new(&scoped, &options)?),
+            Mechanism::OAuthBearer => {
+                self.validator = Some(Validator::new(&scoped, &options)?);
+                self.provider_options = Some(options);
+            }
             Mechanism::Gssapi => self.acceptor = Some(Acceptor::new(&scoped, source, &options)?),
             Mechanism::Plain => {
                 for (option, password) in modules.iter().filter(|it| it.is_for(mechanism)).flat_map(|it| &it.options) {

@@ -165,6 +165,13 @@ fn attempt(server: &SaslServer, message: impl AsRef<[u8]>) -> Result<(String, u6
 }
 
 #[test]
+fn the_key_store_for_the_provider_is_among_the_certificates_of_the_node() {
+    let entry = jaas(&format!("ssl.keystore.location='{DATA}unprotected.p12'"));
+    let (_, node) = start(&Provider::start(jwks("rsa")).url, &format!("listener.name.l.oauthbearer.{entry}"));
+    assert!(node.certificates().iter().any(|(purpose, it)| purpose == "OAuth L" && !it.is_authority));
+}
+
+#[test]
 fn the_signature_and_the_claims_are_checked() {
     let url = Provider::start(jwks("rsa")).url;
     let (server, _) = start(&url, "");

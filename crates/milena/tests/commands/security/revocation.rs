@@ -144,11 +144,13 @@ fn a_deleted_user_loses_idle_and_waiting_connections_on_every_node_but_not_those
     wait_until("the leader", || Fetch::new("t", 0, 0).call(&mut alice, 12).unwrap()["errorCode"] == 0);
     nodes.set_password("old", 5000);
     let mut plain = log_in(&nodes.broker, "PLAIN", "username=bob password=b-secret");
-    let mut clients = [(&nodes.broker, SHA_256), (&nodes.broker, SHA_512), (&nodes.controller, SHA_512)]
-        .map(|(server, mechanism)| log_in(server, mechanism, "username=bob password=old"));
+    let mut first = log_in(&nodes.broker, SHA_256, "username=bob password=old");
+    let mut clients =
+        [&nodes.broker, &nodes.controller].map(|server| log_in(server, SHA_512, "username=bob password=old"));
 
-    // Neither a credential that is not the last, nor a new password, closes any.
+    // A credential closes only its own connections, and a new password none.
     delete(&mut alice, "bob", &[1]);
+    assert_closes(&mut first);
     nodes.set_password("new", 6000);
     clients.iter_mut().for_each(assert_open);
 
