@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_config::properties::read_text;
+use milena_cli::input::text;
 use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyIdMethod, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -49,33 +49,42 @@ fn renew_if_due(dir: &Path) -> Result<()> {
 
     let chain = read_certificates(&dir.join(NODE_FILE))?;
     let node = parse(&chain[0])?;
+
+    // This is checked long before the renewal, because a new CA may have left the key of the old one behind.
+    let stale = || format!("{} is not the key of its issuer: replace or delete that file", key_file.display());
+    let key = read_key(&key_file)?;
+    let authority = find_authority(dir, &key)?.with_context(stale)?;
+    let authority = parse(&authority)?;
+    ensure!(names_issuer(&node, &authority), stale());
+
     let (start, end) = (node.validity.not_before.timestamp(), node.validity.not_after.timestamp());
     if (start..end - (end - start) / 3).contains(&jiff::Timestamp::now().as_second()) {
         return Ok(());
     }
-
-    // The certificate may be the user's own, or that of a new CA whose key is elsewhere.
-    let key = read_key(&key_file)?;
-    let authority = find_authority(dir, &key)?;
-    let authority = parse(&authority)?;
-    let issuer_id = node.iter_extensions().find_map(|it| match it.parsed_extension() {
-        ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0),
-        _ => None,
-    });
-    let has_name = node.issuer().as_raw() == authority.subject().as_raw();
-    let has_id = issuer_id.is_none_or(|id| Some(id) == key_id(&authority));
-    ensure!(has_name && has_id, "{} is not the key of its issuer", key_file.display());
 
     let until = issue(dir, &node, &authority, key)?;
     tracing::info!(%until, "renewed the node's certificate");
     Ok(())
 }
 
+/// All CAs of `--secure` have the same name, so the id of the key decides.
+fn names_issuer(node: &X509Certificate<'_>, authority: &X509Certificate<'_>) -> bool {
+    let issuer_id = node.iter_extensions().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0),
+        _ => None,
+    });
+    node.issuer().as_raw() == authority.subject().as_raw() && issuer_id.is_none_or(|id| Some(id) == key_id(authority))
+}
+
 /// Renews the certificate in `dir` with the key of one of its trusted CAs, and returns when the new one expires.
 pub fn renew(dir: &Path, key_file: &Path) -> Result<jiff::Timestamp> {
     let chain = read_certificates(&dir.join(NODE_FILE))?;
     let key = read_key(key_file)?;
-    let authority = find_authority(dir, &key)?;
+
+    // A certificate from a CA that the node does not trust would cut it off from the others.
+    let trusted = dir.join(AUTHORITY_FILE);
+    let untrusted = || format!("{} has no CA with this key; first add a new CA to it on every node", trusted.display());
+    let authority = find_authority(dir, &key)?.with_context(untrusted)?;
     issue(dir, &parse(&chain[0])?, &parse(&authority)?, key)
 }
 
@@ -100,7 +109,7 @@ fn issue(
 
 /// An error does not quote the path, because the secret may have been given in its place.
 fn read_key(path: &Path) -> Result<KeyPair> {
-    let text = read_text(path).context("cannot read the key of the CA")?;
+    let text = text::read(path).context("cannot read the key of the CA")?;
     match JoinSecret::parse(&text) {
         Some(secret) => secret.key_pair(),
         None => KeyPair::from_pem(&text).ok().context("the key of the CA is neither unencrypted PEM nor a join secret"),
@@ -109,20 +118,18 @@ fn read_key(path: &Path) -> Result<KeyPair> {
 
 /// The result is not empty.
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = text::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let certificates = Vec::from_iter(CertificateDer::pem_slice_iter(text.as_bytes()).flatten());
     ensure!(!certificates.is_empty(), "{} has no certificate in PEM", path.display());
     Ok(certificates)
 }
 
-/// A certificate from a CA that the node does not trust would cut it off from the others.
-fn find_authority(dir: &Path, key: &KeyPair) -> Result<CertificateDer<'static>> {
-    let path = dir.join(AUTHORITY_FILE);
+/// The trusted CA that has this key.
+fn find_authority(dir: &Path, key: &KeyPair) -> Result<Option<CertificateDer<'static>>> {
     let has_key = |der: &CertificateDer<'_>| {
         parse(der).is_ok_and(|it| *it.public_key().subject_public_key.data == *key.der_bytes())
     };
-    let found = read_certificates(&path)?.into_iter().find(has_key);
-    found.with_context(|| format!("{} has no CA with this key; first add a new CA to it on every node", path.display()))
+    Ok(read_certificates(&dir.join(AUTHORITY_FILE))?.into_iter().find(has_key))
 }
 
 fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>> {

@@ -19,7 +19,7 @@ pub enum Command {
         /// The directory with node.pem and ca.crt.
         #[arg(long, value_name = "DIR", default_value = DEFAULT_SECURE_DIR)]
         data_dir: PathBuf,
-        /// The key of a CA in ca.crt, or the join secret. /dev/stdin keeps it off the disk [default: ca.key in the directory]
+        /// The key of a CA in ca.crt, or the join secret. With -, it is read from standard input [default: ca.key in the directory]
         #[arg(long, value_name = "FILE")]
         ca_key: Option<PathBuf>,
     },

@@ -40,6 +40,7 @@ use milena_config::{BrokerConfig, Settings};
 use milena_node::{Monitor, Node, NodeError, check_supported};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::certificates::{NODE_FILE, keep_renewed};
 use http::{DefaultListeners, HttpServers};
 use member::Controllers;
 use peer_tls::PeerTls;
@@ -143,6 +144,13 @@ fn run_node(
     let (mut settings, mut config, defaults) = configure(arguments, sources)?;
     if arguments.secure {
         secure::check(&config)?;
+    }
+    // A rejoin runs this function again. The directory of `--secure` can also be started with `--config`.
+    let key_store = settings.get("ssl.keystore.location").map(|it| Path::new(&it.value));
+    if signals.is_none()
+        && let Some(dir) = key_store.filter(|path| path.ends_with(NODE_FILE)).and_then(Path::parent)
+    {
+        keep_renewed(&Path::new(".").join(dir))?;
     }
     if arguments.auto_format {
         crate::host::check_new_node(&config)?;
@@ -251,7 +259,8 @@ fn configure(
     check_supported(&config)?;
     memory::report(&config);
     settings.without_effect().into_iter().for_each(|warning| warn(&warning.message));
-    if arguments.node_id.is_none() {
+    // The file of `--secure` has the factors of its first start.
+    if arguments.node_id.is_none() && !arguments.secure {
         for setting in settings::unreachable_replicas(&config) {
             warn(&format!("{setting}; set it to 1, unless the cluster has more brokers"));
         }

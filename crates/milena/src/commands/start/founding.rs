@@ -120,7 +120,7 @@ fn check_tls_failure(address: &str, socket: SocketAddr, error: &io::Error) -> Re
     if let Some(rustls::Error::InvalidCertificate(cause)) = error.get_ref().and_then(|it| it.downcast_ref()) {
         bail!(
             "the join secret does not verify the certificate of {address} ({cause}): \
-             use the secret that the first node of that cluster has printed"
+             give --join-secret-file a copy of that cluster's current ca.key"
         );
     }
     let is_plaintext = connect(socket).and_then(request).is_ok_and(|response| response != Response::TlsAlert);

@@ -55,7 +55,6 @@ pub(super) fn prepare(arguments: &Arguments, sources: &mut settings::Arguments) 
         let is_same = lists.map(|it| format!("{},", it.value)).any(|list| expected.iter().any(|it| list.contains(it)));
         ensure!(is_same, "{} has another address than {listen}: edit it, and omit --listen", file.display());
     }
-    keep_renewed(dir.as_ref())?;
     print_line(format_args!("milena: connect as admin with {}", admin_option(dir.as_ref())));
     Ok(())
 }

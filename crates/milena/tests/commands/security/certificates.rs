@@ -47,8 +47,12 @@ fn a_node_with_the_key_of_its_ca_renews_its_certificate() {
     node.stop();
 
     age(&dir, &machines.secret(), SystemTime::now() - DAY);
-    let _node = machines.spawn(1, "--secure", "").ready();
+    let mut node = machines.files.spawn_with("--config 1/server.properties").ready();
     assert!(doctor(&machines).contains("the first expires at"));
+
+    fs::write(dir.join("other"), KeyPair::generate().unwrap().serialize_pem()).unwrap();
+    fs::rename(dir.join("other"), dir.join("ca.key")).unwrap();
+    node.line("ca.key is not the key of its issuer");
 }
 
 #[test]
@@ -89,7 +93,7 @@ fn a_certificate_of_another_tool_is_renewed_with_its_subject_and_hosts() {
         {new} -subj /OU=Kafka/CN=one -CA ca.crt -CAkey ca.key -keyout node.key -out node.crt \
             -addext subjectAltName=DNS:one,IP:::1 -addext basicConstraints=CA:false
         cat node.key node.crt > node.pem && chmod 640 node.pem
-        {} certificate renew --data-dir .
+        {} certificate renew --data-dir . --ca-key - < ca.key
         openssl verify -CAfile ca.crt -verify_hostname one -verify_ip ::1 node.pem
         openssl x509 -in node.pem -noout -checkend 31000000 -subject -nameopt RFC2253
         find node.pem -perm 640",
@@ -104,7 +108,7 @@ fn a_certificate_of_another_tool_is_renewed_with_its_subject_and_hosts() {
 }
 
 #[test]
-fn the_certificates_of_https_and_of_a_mirror_are_reported() {
+fn the_certificates_of_https_the_console_and_a_mirror_are_reported() {
     let files = Files::new();
     let source = files.format_single("SSL", "ssl.client.auth=requested");
     let _source = files.spawn(1).ready();
@@ -115,7 +119,8 @@ fn the_certificates_of_https_and_of_a_mirror_are_reported() {
     let metrics = format!("127.0.0.1:{}", ports::free());
     let options = format!(
         "--listen 127.0.0.1:0 --override milena.metrics.listener={metrics} --override milena.rest.listener=https://127.0.0.1:0 \
-         --override listener.name.https.ssl.keystore.location={}",
+         --override listener.name.https.ssl.keystore.location={} --override milena.console.client.config={login} \
+         --override milena.console.listener=127.0.0.1:0",
         files.key_store("expired.pem", "expired")
     );
     let mut node = files.spawn_with(&options).ready();
@@ -126,7 +131,10 @@ fn the_certificates_of_https_and_of_a_mirror_are_reported() {
         &format!("mirror create m --from {} --from-config {login} --allow-no-authorizer --execute", source.addr()),
     );
 
-    await_metrics(&metrics, &[("milena_certificate_expiring listener=HTTPS", 1)]);
-    wait_until("the mirror's certificate", || get(&metrics, "/metrics").unwrap().1.contains("listener=\"mirror m\""));
+    await_metrics(
+        &metrics,
+        &[("milena_certificate_expiring listener=HTTPS", 1), ("milena_certificate_expiring listener=console", 0)],
+    );
+    wait_until("the mirror's certificate", || get(&metrics, "/metrics").unwrap().1.contains("listener=\"mirror\""));
     assert_output(&server, "doctor", 1, "of node 1 (HTTPS) has expired");
 }
