@@ -21,7 +21,7 @@ const CASES: &str = include_str!("../../../data/outage_commands.txt");
 
 /// The commands without a case. The console has its own test of outages, a restore needs another cluster's backup, and the
 /// others connect to no broker.
-const EXEMPT: &str = "console,cluster restore,start,log,storage,profile,install-aliases,completion,man,kafka-dump-log,\
+const EXEMPT: &str = "console,cluster restore,start,log,storage,certificate,profile,install-aliases,completion,man,kafka-dump-log,\
     kafka-metadata-shell,kafka-server-start,kafka-server-stop,kafka-storage";
 
 pub(crate) fn run(options: &Options) -> Result<()> {
