@@ -4,20 +4,23 @@
 use std::sync::Arc;
 
 use milena_security::sasl::{ScramAccount, ScramCredential};
-use milena_security::{ListenerSpec, Protocol, SecuredListener};
+use milena_security::{ListenerSpec, NodeSecurity, Protocol, SecuredListener};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/security/tests/data/unprotected.p12");
 const PACKAGE: &str = "org.apache.kafka.common.security";
 
-fn listener(tls: bool, settings: &[(&str, &str)]) -> Option<SecuredListener> {
+fn listener(tls: bool, settings: &[(&str, &str)]) -> Option<Arc<SecuredListener>> {
     let spec = ListenerSpec { name: "L".into(), protocol: Protocol { tls, sasl: !tls }, accepts: true, target: None };
     let credential =
         || ScramCredential { salt: vec![1], stored_key: vec![2; 32], server_key: vec![3; 32], iterations: 4096 };
     let account = move || Some(ScramAccount::User(credential()));
-    SecuredListener::new(spec, &settings.iter().copied().collect(), Arc::new(move |_, _| account())).ok()
+
+    let node = NodeSecurity::new(vec![spec], &settings.iter().copied().collect());
+    node.set_credentials(Box::new(move |_, _| account()));
+    node.listener("L").ok()?
 }
 
-fn sasl(mechanism: &str, options: &str) -> Option<SecuredListener> {
+fn sasl(mechanism: &str, options: &str) -> Option<Arc<SecuredListener>> {
     let key = format!("listener.name.l.{}.sasl.jaas.config", mechanism.to_lowercase());
     let module = if mechanism == "OAUTHBEARER" { "oauthbearer.OAuthBearer" } else { "plain.Plain" };
     let jaas = format!("{PACKAGE}.{module}LoginModule required {options}");
