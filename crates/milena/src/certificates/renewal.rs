@@ -94,8 +94,15 @@ fn issue(
     authority: &X509Certificate<'_>,
     key: KeyPair,
 ) -> Result<jiff::Timestamp> {
+    // Clients that trust only the root would need the rest of the chain.
+    let name = authority.subject();
+    ensure!(
+        name.as_raw() == authority.issuer().as_raw(),
+        "{name} is an intermediate CA; renew the certificate with its own tool"
+    );
+
     let mut issuer = CertificateParams::default();
-    issuer.distinguished_name = copy_name(authority.subject())?;
+    issuer.distinguished_name = copy_name(name)?;
     if let Some(id) = key_id(authority) {
         issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
     }
