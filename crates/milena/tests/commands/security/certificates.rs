@@ -58,7 +58,8 @@ fn a_node_with_the_key_of_its_ca_renews_its_certificate() {
 #[test]
 fn the_expiry_of_a_controller_without_the_key_is_reported_until_its_renewal() {
     let machines = Machines::new();
-    let (server, dir) = (at(&machines.address(1, 0)), machines.dir(2));
+    let server = at(&machines.address(1, 0));
+    let dir = machines.dir(2);
     let _broker = machines.spawn(1, "--secure", "").ready();
     let metrics = format!("127.0.0.1:{}", ports::free());
     let options = format!("--override process.roles=controller --override milena.metrics.listener={metrics}");
