@@ -11,12 +11,16 @@ use milena_protocol::messages::describe_log_dirs_response::{CertificateUse, Desc
 use milena_rpc::{Connector, server_certificates};
 use milena_security::UsedCertificate;
 use milena_types::BrokerId;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::handlers::services::Reporters;
 
 /// A controller that is down has a finding of its own.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Held by the thread that makes the handshakes, so that many requests cannot start many threads.
+static HANDSHAKES: Mutex<()> = Mutex::const_new(());
 
 pub(super) async fn serve(request: OwnedRequest, reporters: Reporters) -> Result<Outgoing, RequestError> {
     let env = reporters.storage.env();
@@ -31,7 +35,11 @@ pub(super) async fn serve(request: OwnedRequest, reporters: Reporters) -> Result
     let connector = env.controller_connector();
     if !controllers.is_empty() && connector.security().is_ok_and(|security| security.tls.is_some()) {
         // The threads of requests have no sockets.
-        let task = env.spawn_networked("certificates", move |_| presented(connector, controllers));
+        let turn = HANDSHAKES.lock().await;
+        let task = env.spawn_networked("certificates", async move |_| {
+            let _turn = turn;
+            presented(connector, controllers).await
+        });
         if let Ok(task) = task {
             let presented = task.stop().await.unwrap_or_default();
             certificates.extend(presented.iter().map(|(id, it)| describe(*id, listener.clone(), it, now)));
