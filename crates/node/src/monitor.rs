@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use milena_broker::{BrokerMonitor, PathWarning, PathWarnings};
 use milena_config::BrokerConfig;
+use milena_memory::Budget;
 use milena_metrics::{Collector, Exposition, Registry, Slot};
 use milena_replica::metrics::LOCK_TIMEOUT;
 use milena_runtime::Env;
@@ -19,6 +20,7 @@ const NOT_RUNNING: &str = "starting or stopping";
 #[derive(Clone)]
 pub struct Monitor {
     registry: Registry,
+    memory: Budget,
     id: BrokerId,
     is_broker: bool,
     pub(crate) broker: Slot<BrokerMonitor>,
@@ -31,6 +33,7 @@ impl Monitor {
     pub fn new(config: &BrokerConfig) -> Self {
         Self {
             registry: Registry::default(),
+            memory: Budget::new(config.memory_per_node()),
             id: config.node_id(),
             is_broker: config.is_broker(),
             broker: Slot::default(),
@@ -44,9 +47,14 @@ impl Monitor {
         _ = self.path_warnings.0.set(warnings);
     }
 
-    /// Has the components that start with `env` register their metrics here.
+    /// Has the components that start with `env` register their metrics here, and share this budget.
     pub(crate) fn attach(&self, env: Env) -> Env {
-        env.with_metrics(self.registry.clone())
+        env.with_metrics(self.registry.clone()).with_memory(self.memory.clone())
+    }
+
+    /// The node's memory budget, which the services beside it use too.
+    pub fn memory(&self) -> &Budget {
+        &self.memory
     }
 
     /// Adds the metrics of a service beside the node, for as long as `collector` lives.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use milena_io::objects::ObjectStore;
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng, SimRng};
+use milena_memory::{Budget, Share, Use};
 use milena_metrics::Registry;
 use milena_rpc::{Connector, SecuredConnector, TcpConnector};
 use milena_security::{NodeSecurity, Properties, Target};
@@ -30,6 +31,7 @@ pub struct Env {
     connector: Option<Arc<dyn Connector>>,
     disk: Arc<dyn Disk>,
     fatal: FatalErrors,
+    memory: Budget,
     metrics: Registry,
     network: Option<Arc<dyn Network>>,
     object_store: Option<Arc<dyn ObjectStore>>,
@@ -49,12 +51,13 @@ impl Env {
 
     /// Real threads and random numbers, with the given clock and disk.
     pub fn threaded(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>) -> Self {
-        let (fatal, metrics, security) = Default::default();
+        let (fatal, memory, metrics, security) = Default::default();
         Self {
             clock,
             connector: None,
             disk,
             fatal,
+            memory,
             metrics,
             network: None,
             object_store: None,
@@ -177,6 +180,17 @@ impl Env {
     /// The components that have metrics.
     pub fn metrics(&self) -> &Registry {
         &self.metrics
+    }
+
+    /// Has the node's components take their memory from `memory`.
+    #[must_use]
+    pub fn with_memory(self, memory: Budget) -> Self {
+        Self { memory, ..self }
+    }
+
+    /// The node's memory for one use.
+    pub fn memory(&self, purpose: Use) -> &Share {
+        self.memory.share(purpose)
     }
 
     /// The clock.

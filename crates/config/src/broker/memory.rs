@@ -148,6 +148,11 @@ impl BrokerConfig {
         self.memory_limit.map(|limit| MemoryBudget { config: self, limit })
     }
 
+    /// This node's part of the process's memory limit, in bytes.
+    pub fn memory_per_node(&self) -> Option<u64> {
+        self.memory_limit.map(MemoryLimit::per_node)
+    }
+
     /// The value that a key would have without a memory limit.
     pub(crate) fn integer_without_limit(&self, name: &str) -> Option<i64> {
         let is_lowered = self.lowered_defaults.contains_key(name) && !self.effective.contains_key(name);
