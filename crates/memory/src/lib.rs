@@ -9,17 +9,18 @@
 mod share;
 mod uses;
 
-pub use share::{Exhausted, Lease, Share};
-pub use uses::Use;
+pub use share::{Exhausted, Lease, Part, Share};
+pub use uses::{SMALLEST_LIMIT, Use};
 
 /// The shares of one node. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Budget(std::sync::Arc<[Share]>);
 
 impl Budget {
-    /// The budget of a node that may take `limit` bytes in all, or that has no limit.
-    pub fn new(limit: Option<u64>) -> Self {
-        Self(Use::ALL.iter().map(|&purpose| Share::new(purpose, purpose.bytes(limit))).collect())
+    /// The shares have their smallest sizes at a `scale` of [`SMALLEST_LIMIT`], and grow in proportion to it. A node's scale
+    /// is about its memory limit, less what its settings take. Without one, the shares have their largest sizes.
+    pub fn new(scale: Option<u64>) -> Self {
+        Self(Use::ALL.iter().map(|&purpose| Share::new(purpose, purpose.bytes(scale))).collect())
     }
 
     /// The share of one use.

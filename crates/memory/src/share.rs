@@ -1,8 +1,11 @@
 //! One share of the budget, and the leases of it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
 
 use tokio::sync::{Mutex, Notify};
 
@@ -17,6 +20,7 @@ struct Account {
     purpose: Use,
     limit: usize,
     used: AtomicUsize,
+    parts: AtomicUsize,
     /// Held by the first of those who wait, so that they are served in order.
     turn: Mutex<()>,
     returned: Notify,
@@ -40,8 +44,8 @@ impl Exhausted {
 
 impl Share {
     pub(crate) fn new(purpose: Use, limit: usize) -> Self {
-        let (used, turn, returned) = Default::default();
-        Self(Arc::new(Account { purpose, limit, used, turn, returned }))
+        let (used, parts, turn, returned) = Default::default();
+        Self(Arc::new(Account { purpose, limit, used, parts, turn, returned }))
     }
 
     /// What it is for.
@@ -94,6 +98,32 @@ impl Share {
             }
             self.0.returned.notified().await;
         }
+    }
+
+    /// Blocks the thread until the whole share is free. The caller must hold no other lease of it.
+    pub fn take_all(&self) -> Lease {
+        struct Unpark(Thread);
+        impl Wake for Unpark {
+            fn wake(self: Arc<Self>) {
+                self.0.unpark();
+            }
+        }
+
+        // The thread may be inside a task, whose used-up turn would otherwise never be renewed.
+        let mut taken = pin!(tokio::task::unconstrained(self.take(self.limit())));
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        loop {
+            match taken.as_mut().poll(&mut Context::from_waker(&waker)) {
+                Poll::Ready(lease) => return lease.expect("a share has room for its own size"),
+                Poll::Pending => thread::park(),
+            }
+        }
+    }
+
+    /// Adds one to those who divide the share equally.
+    pub fn divide(&self) -> Part {
+        self.0.parts.fetch_add(1, SeqCst);
+        Part(self.clone())
     }
 
     fn exhausted(&self, wanted: usize) -> Exhausted {
@@ -157,10 +187,26 @@ impl Drop for Lease {
     }
 }
 
+/// An equal part of a [`Share`], for connections that must all make progress, and choose how much they ask for.
+#[derive(Debug)]
+pub struct Part(Share);
+
+impl Part {
+    /// Its present size, which shrinks when others join.
+    pub fn bytes(&self) -> usize {
+        self.0.limit() / self.0.0.parts.load(SeqCst)
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        self.0.0.parts.fetch_sub(1, SeqCst);
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::pin::{Pin, pin};
-    use std::task::{Context, Poll, Waker};
+    use std::pin::Pin;
 
     use super::*;
 
@@ -185,6 +231,16 @@ mod tests {
         assert!(lease.try_resize(11).is_ok());
         drop(lease);
         assert_eq!(share.free(), 10);
+    }
+
+    #[test]
+    fn parts_are_equal() {
+        let share = Share::new(Use::Mirrors, 12);
+        let [first, second, third] = [(); 3].map(|()| share.divide());
+        assert_eq!([first.bytes(), second.bytes()], [4, 4]);
+
+        drop(third);
+        assert_eq!(first.bytes(), 6);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 const MIB: u64 = 1 << 20;
 /// The smallest memory limit that the manual allows. Below it, the shares shrink no further.
-const SMALLEST_LIMIT: u64 = 128 * MIB;
+pub const SMALLEST_LIMIT: u64 = 128 * MIB;
 
 macro_rules! uses {
     ($($(#[$doc:meta])* $variant:ident: $name:literal, $least:literal, $most:literal;)*) => {
@@ -23,12 +23,12 @@ macro_rules! uses {
                 }
             }
 
-            /// Its size in bytes under a memory limit, with which it grows in proportion, or without one.
-            pub fn bytes(self, limit: Option<u64>) -> usize {
+            /// Its size in bytes in a [`Budget`](crate::Budget) of this scale.
+            pub fn bytes(self, scale: Option<u64>) -> usize {
                 let (least, most): (u64, u64) = match self {
                     $(Self::$variant => ($least, $most),)*
                 };
-                let mib = limit.map_or(most, |limit| (least.saturating_mul(limit) / SMALLEST_LIMIT).clamp(least, most));
+                let mib = scale.map_or(most, |scale| (least.saturating_mul(scale) / SMALLEST_LIMIT).clamp(least, most));
                 usize::try_from(mib * MIB).unwrap_or(usize::MAX)
             }
         }
@@ -37,34 +37,36 @@ macro_rules! uses {
 
 // The name, the MiB under the smallest limit, and the MiB without a limit.
 uses! {
-    /// Compressed batches that the node must read: their records, and the decoder's window.
-    Decompression: "decompression", 12, 1024;
+    /// A large batch that the node must read: its bytes, its records, their copy, and the decoder's window.
+    Decompression: "decompression", 12, 16384;
     /// Responses that are built in memory, until they are sent.
     Responses: "responses", 6, 1024;
     /// The fetch sessions of consumers.
     FetchSessions: "fetch-sessions", 4, 512;
-    /// The sessions of share consumers.
-    ShareSessions: "share-sessions", 1, 128;
+    /// The sessions of share consumers, and the share partitions that they have loaded.
+    ShareSessions: "share-sessions", 2, 4096;
     /// The jobs of share groups that are in flight or wait.
-    ShareJobs: "share-jobs", 4, 1024;
+    ShareJobs: "share-jobs", 3, 4096;
     /// What followers have fetched, until it is appended.
-    Replication: "replication", 4, 512;
+    Replication: "replication", 4, 4096;
     /// What mirrors have fetched, until it is appended.
-    Mirrors: "mirrors", 4, 128;
+    Mirrors: "mirrors", 3, 512;
     /// The journal's records on their way to the disk.
     Journal: "journal", 2, 64;
-    /// The bodies of HTTP requests, on all listeners.
-    HttpBodies: "http-bodies", 6, 128;
-    /// The records of the REST proxy on their way to a broker.
+    /// The connections of all HTTP listeners, the bodies of their requests, and responses without records.
+    HttpBodies: "http-bodies", 6, 1024;
+    /// What the REST proxy and the console send to a broker, and the Kafka clients of their logins.
     HttpWrites: "http-writes", 8, 256;
     /// The records that the REST proxy and the console read. Slow downloads cannot fail a write.
-    HttpReads: "http-reads", 6, 128;
-    /// Parsed schemas.
-    Schemas: "schemas", 4, 384;
+    HttpReads: "http-reads", 6, 512;
+    /// Parsed schemas, and the work with them.
+    Schemas: "schemas", 4, 2048;
     /// The audit log's queue.
     Audit: "audit", 1, 64;
-    /// What the node remembers of its clients: their list, and the metrics that they push.
-    Clients: "clients", 1, 48;
+    /// The list of who writes and reads which topic.
+    ClientList: "client-list", 1, 16;
+    /// The metrics that clients push.
+    ClientMetrics: "client-metrics", 1, 36;
     /// Copies that only save work: the tails of logs, and encoded metadata.
     Caches: "caches", 1, 16;
 }
@@ -79,6 +81,6 @@ mod tests {
 
         let sizes = [Some(1), Some(128), Some(320), Some(1 << 40), None].map(mib);
 
-        assert_eq!(sizes, [4, 4, 10, 128, 128]);
+        assert_eq!(sizes, [3, 3, 7, 512, 512]);
     }
 }

@@ -33,7 +33,7 @@ impl Monitor {
     pub fn new(config: &BrokerConfig) -> Self {
         Self {
             registry: Registry::default(),
-            memory: Budget::new(config.memory_per_node()),
+            memory: Budget::new(config.memory_scale()),
             id: config.node_id(),
             is_broker: config.is_broker(),
             broker: Slot::default(),

@@ -1,9 +1,13 @@
-//! Lowers the defaults of the large buffers to fit a memory limit, and adds up the values in effect.
+//! Lowers the defaults of the large buffers to fit a memory limit, sizes the [shares](milena_memory) of the others, and adds
+//! up the values in effect.
 //!
-//! The buffers get half of the limit. The other half is for partitions, the allocator's slack and the page cache.
+//! The buffers get five eighths of the limit, and one large request gets up to a quarter. The rest, and whatever they do
+//! not use, is for partitions, the allocator's slack and the page cache.
 
 use std::collections::BTreeMap;
 use std::fmt;
+
+use milena_memory::{SMALLEST_LIMIT, Use};
 
 use super::BrokerConfig;
 use crate::Overrides;
@@ -13,7 +17,7 @@ use crate::value::Value;
 
 const MIB: u64 = 1 << 20;
 /// The least that a process needs beside its buffers.
-const BASE_BYTES: u64 = 32 * MIB;
+const BASE_BYTES: u64 = 10 * MIB;
 /// A network thread keeps up to 20 MiB of free buffers, and the allocator keeps more for it.
 const BYTES_PER_NETWORK_THREAD: u64 = 64 * MIB;
 /// However small the limit, requests of this size are read.
@@ -52,9 +56,14 @@ impl Buffer {
         }
     }
 
-    /// Its number of shares.
+    /// Its memory under the smallest limit, in proportion to which it grows.
     fn weight(self) -> u64 {
-        if self == Self::Requests { 2 } else { 1 }
+        MIB * match self {
+            Self::Requests => 15,
+            Self::Cleaner => 6,
+            Self::RemoteCache | Self::Uploads => 8,
+            Self::Relay => 16,
+        }
     }
 
     /// The most memory that it takes with this value of its setting.
@@ -103,30 +112,45 @@ impl Buffer {
     }
 }
 
-/// The defaults that `limit` lowers, for the keys without a static value. Dynamic values take nothing from the other
-/// buffers, because those keep their size while the node runs.
-pub(super) fn lowered_defaults(limit: MemoryLimit, statics: &Overrides, values: &Values) -> Values {
-    // Settings may take another quarter of the limit before the other buffers get less.
+/// The memory of all shares of a budget with this scale.
+fn share_bytes(scale: u64) -> u64 {
+    Use::ALL.iter().map(|purpose| purpose.bytes(Some(scale)) as u64).sum()
+}
+
+/// The value that the node's own file or flags give a buffer's setting.
+fn static_value(buffer: Buffer, statics: &Overrides) -> Option<Value> {
+    let definition = definition::broker().get(buffer.key()).expect("a buffer's key is in the catalog");
+    definition.parse(statics.get(buffer.key())?).ok()
+}
+
+/// The size of the buffers without a static value, as a multiple of their weights times [`SMALLEST_LIMIT`]. Dynamic values
+/// take nothing from the other buffers, because those keep their size while the node runs.
+fn scale(limit: MemoryLimit, statics: &Overrides, values: &Values) -> u64 {
+    let mut all_weights = share_bytes(SMALLEST_LIMIT);
+    let mut unset_weights = all_weights;
+    // Settings may take another eighth of the limit before the other buffers get less.
     let mut available = limit.per_node() / 4 * 3;
-    let mut unset = Vec::new();
-    for buffer in Buffer::ALL {
-        let definition = definition::broker().get(buffer.key()).expect("a buffer's key is in the catalog");
-        match statics.get(buffer.key()).and_then(|text| definition.parse(text).ok()) {
-            Some(value) if buffer.is_used(values) => {
-                available = available.saturating_sub(buffer.bytes(buffer.number(&value)));
-            }
-            Some(_) => {}
-            None => unset.push((buffer, definition)),
+    for buffer in Buffer::ALL.into_iter().filter(|buffer| buffer.is_used(values)) {
+        all_weights += buffer.weight();
+        match static_value(buffer, statics) {
+            Some(value) => available = available.saturating_sub(buffer.bytes(buffer.number(&value))),
+            None => unset_weights += buffer.weight(),
         }
     }
 
-    let all_shares: u64 = Buffer::ALL.into_iter().map(Buffer::weight).sum();
-    let unset_shares: u64 = unset.iter().map(|(buffer, _)| buffer.weight()).sum();
-    let share = (limit.per_node() / 2 / all_shares).min(available / unset_shares.max(1));
+    let scale_of = |bytes: u64, weights: u64| (bytes / (weights / MIB)).saturating_mul(SMALLEST_LIMIT / MIB);
+    scale_of(limit.per_node() / 8 * 5, all_weights).min(scale_of(available, unset_weights))
+}
+
+/// The defaults that `limit` lowers, for the keys without a static value.
+pub(super) fn lowered_defaults(limit: MemoryLimit, statics: &Overrides, values: &Values) -> Values {
+    let scale = scale(limit, statics, values);
 
     let mut lowered = Values::new();
-    for (buffer, definition) in unset {
-        let value = buffer.value_within(share * buffer.weight(), values);
+    for buffer in Buffer::ALL.into_iter().filter(|buffer| static_value(*buffer, statics).is_none()) {
+        let definition = definition::broker().get(buffer.key()).expect("a buffer's key is in the catalog");
+        let bytes = (scale / (SMALLEST_LIMIT / MIB)).saturating_mul(buffer.weight() / MIB);
+        let value = buffer.value_within(bytes, values);
         if value < buffer.number(&definition.default) {
             let value = definition.parse(&value.to_string()).expect("the smallest value of a buffer is valid");
             lowered.insert(buffer.key(), value);
@@ -148,9 +172,9 @@ impl BrokerConfig {
         self.memory_limit.map(|limit| MemoryBudget { config: self, limit })
     }
 
-    /// This node's part of the process's memory limit, in bytes.
-    pub fn memory_per_node(&self) -> Option<u64> {
-        self.memory_limit.map(MemoryLimit::per_node)
+    /// The scale of the node's [`Budget`](milena_memory::Budget); `None` without a memory limit.
+    pub fn memory_scale(&self) -> Option<u64> {
+        self.memory_limit.map(|limit| scale(limit, &self.statics, &self.values))
     }
 
     /// The value that a key would have without a memory limit.
@@ -182,15 +206,16 @@ impl MemoryBudget<'_> {
 
     /// A large request is copied once, for the thread that serves it.
     fn fitting_request(&self) -> u64 {
-        (self.limit.bytes.saturating_sub(BASE_BYTES) / 2).max(MIN_REQUEST_BYTES)
+        (self.limit.per_node() / 8).max(MIN_REQUEST_BYTES)
     }
 
     /// Why the values in effect cannot fit, if they cannot.
     pub fn warning(&self) -> Option<String> {
         let limit = mib(self.limit.bytes);
-        let needed = self.buffer_bytes().saturating_add(BASE_BYTES);
+        let largest = self.largest_request();
+        let requests = 2 * largest.min(self.fitting_request()) * u64::from(self.limit.nodes);
+        let needed = self.buffer_bytes().saturating_add(requests + BASE_BYTES);
         if needed <= self.limit.bytes {
-            let largest = self.largest_request();
             let problem = || format!("the memory limit of {limit} is too low for {MAX_REQUEST_KEY}={}", mib(largest));
             return (largest > self.fitting_request()).then(problem);
         }
@@ -212,9 +237,14 @@ impl MemoryBudget<'_> {
         buffer.number(self.config.value(buffer.key()))
     }
 
+    fn share_bytes(&self) -> u64 {
+        share_bytes(scale(self.limit, &self.config.statics, &self.config.values))
+    }
+
     /// The memory of all nodes' buffers when they are full.
     fn buffer_bytes(&self) -> u64 {
-        let per_node = self.used().map(|buffer| buffer.bytes(self.value(buffer))).fold(0, u64::saturating_add);
+        let per_node =
+            self.used().map(|buffer| buffer.bytes(self.value(buffer))).fold(self.share_bytes(), u64::saturating_add);
         per_node.saturating_mul(self.limit.nodes.into())
     }
 
@@ -238,7 +268,7 @@ impl fmt::Display for MemoryBudget<'_> {
             let origin = if self.is_set(buffer.key()) { " (set)" } else { "" };
             write!(f, "{separator} {}{origin}", self.setting(buffer))?;
         }
-        write!(f, "; a request may have {}", mib(self.largest_request()))
+        write!(f, ", others={}; a request may have {}", mib(self.share_bytes()), mib(self.largest_request()))
     }
 }
 

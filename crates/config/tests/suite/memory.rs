@@ -50,10 +50,10 @@ fn with_dynamic(config: &BrokerConfig, key: &str, value: &str) -> BrokerConfig {
 fn a_limit_only_lowers_the_defaults() {
     for (limit, expected) in [
         (Some(0), [4, 4, 4, 16, 1]),
-        (Some(128), [17, 10, 10, 16, 1]),
-        (Some(512), [68, 40, 42, 21, 2]),
-        (Some(1024), [136, 80, 85, 42, 10]),
-        (Some(4096), [-1, 128, 128, 64, 10]),
+        (Some(128), [8, 4, 5, 16, 1]),
+        (Some(512), [32, 15, 21, 21, 1]),
+        (Some(1024), [65, 30, 43, 43, 2]),
+        (Some(8192), [-1, 128, 128, 64, 10]),
         (Some(1 << 41), [-1, 128, 128, 64, 10]),
         (None, [-1, 128, 128, 64, 10]),
     ] {
@@ -64,30 +64,31 @@ fn a_limit_only_lowers_the_defaults() {
 }
 
 #[test]
-fn the_defaults_fit_every_limit_from_128_mib() {
-    for mib in (128..512).step_by(8).chain([1024, 2048, 8192]) {
-        assert_eq!(warning(&limited(mib, STORE)), None, "{mib}");
+fn the_defaults_fit_every_limit_from_128_mib_and_with_a_store_from_256() {
+    for mib in (128..1024).step_by(8).chain([2048, 8192]) {
+        assert_eq!(warning(&limited(mib, "")), None, "{mib}");
+        assert_eq!(warning(&limited(mib.max(256), STORE)), None, "{mib}");
     }
-    assert_eq!(warning(&limited(64, "")), None);
-    assert!(warning(&limited(64, STORE)).unwrap().contains("with its smallest buffers"));
+    assert!(warning(&limited(128, STORE)).unwrap().contains("with its smallest buffers"));
 }
 
 #[test]
 fn the_budget_is_one_line_with_the_buffers_in_use() {
     assert_eq!(
         limited(128, "").memory_budget().unwrap().to_string(),
-        "the memory limit is 128 MiB, of which buffers take up to 32 MiB: queued.max.request.bytes=17 MiB, \
-         log.cleaner.dedupe.buffer.size=10 MiB; a request may have 48 MiB"
+        "the memory limit is 128 MiB, of which buffers take up to 84 MiB: queued.max.request.bytes=11 MiB, \
+         log.cleaner.dedupe.buffer.size=5 MiB, others=64 MiB; a request may have 16 MiB"
     );
 }
 
 #[test]
 fn a_static_setting_wins_and_a_large_one_leaves_less_to_the_others() {
-    let config = limited(128, &format!("{CLEANER}={}", 32 * MIB));
-    assert_eq!(sizes(&config), [17, 32, 10, 16, 1]);
+    let config = limited(256, &format!("{CLEANER}={}", 32 * MIB));
+    assert_eq!(sizes(&config), [22, 32, 15, 16, 1]);
     assert_eq!(warning(&config), None);
     let config = limited(1024, &format!("{STORE}milena.remote.cache.bytes={}", 512 * MIB));
-    assert_eq!(sizes(&config), [81, 48, 512, 25, 3]);
+    assert_eq!(sizes(&config), [28, 13, 512, 18, 1]);
+    assert!(config.memory_scale() < limited(1024, STORE).memory_scale());
 
     for (key, value) in [
         (CLEANER, 128 * MIB),
@@ -97,7 +98,8 @@ fn a_static_setting_wins_and_a_large_one_leaves_less_to_the_others() {
         ("milena.relay.buffer.bytes", 64 * MIB),
         ("socket.request.max.bytes", 100 * MIB),
     ] {
-        let warning = warning(&limited(128, &format!("{STORE}{key}={value}"))).unwrap();
+        let store = if key.starts_with("milena") { STORE } else { "" };
+        let warning = warning(&limited(128, &format!("{store}{key}={value}"))).unwrap();
         assert!(warning.contains("128 MiB is too low") && warning.contains(key), "{warning}");
     }
 }
@@ -115,7 +117,7 @@ fn only_a_request_memory_that_is_set_must_hold_the_largest_request() {
 #[test]
 fn a_request_that_cannot_fit_is_read_only_if_the_setting_asks_for_it() {
     let largest = |mib, text| limited(mib, text).memory_budget().unwrap().largest_request() >> 20;
-    assert_eq!([0, 128, 232, 4096].map(|mib| largest(mib, "")), [8, 48, 100, 100]);
+    assert_eq!([0, 128, 800, 4096].map(|mib| largest(mib, "")), [8, 16, 100, 100]);
     assert_eq!(largest(128, "socket.request.max.bytes=62914560"), 60);
 }
 
@@ -129,11 +131,11 @@ fn a_lowered_number_of_copies_refuses_no_change() {
 #[test]
 fn a_dynamic_setting_wins_until_it_is_deleted_and_changes_no_other_buffer() {
     let config = with_dynamic(&limited(128, STORE), CLEANER, "134217728");
-    assert_eq!(sizes(&config), [17, 128, 10, 16, 1]);
+    assert_eq!(sizes(&config), [8, 128, 5, 16, 1]);
     assert!(warning(&config).unwrap().contains(CLEANER));
 
     let (config, _) = config.with_dynamic(DynamicConfig::default());
-    assert_eq!(sizes(&config), [17, 10, 10, 16, 1]);
+    assert_eq!(sizes(&config), [8, 4, 5, 16, 1]);
 }
 
 #[test]
@@ -148,7 +150,7 @@ fn describe_configs_has_the_lowered_default_and_by_name_the_budget() {
     let config = limited(128, "");
     let all = describe::broker(&config, Options { synonyms: true, ..Options::default() });
     let cleaner = all.iter().find(|entry| entry.name == CLEANER).unwrap();
-    assert_eq!(cleaner.value.as_deref(), Some("10485760"));
+    assert_eq!(cleaner.value.as_deref(), Some("5242880"));
     assert_eq!(cleaner.source, Source::Default);
     assert_eq!(cleaner.synonyms[0].value, cleaner.value);
     assert!(all.iter().all(|entry| entry.name != MemoryBudget::KEY));
