@@ -28,6 +28,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use milena_io::background;
+use milena_memory::Share;
 use milena_records::{Batch, BatchError, BuildError, RecordError, any_batches};
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -198,6 +199,15 @@ enum RewriteError {
     Build(#[from] BuildError),
 }
 
+impl RewriteError {
+    fn at(self, source: &Source, position: u64) -> LogError {
+        match self {
+            Self::Records(reason) => source.unreadable(position, reason),
+            _ => source.corrupt(position, self),
+        }
+    }
+}
+
 /// Cleans one log at a time, reusing its buffers. Use one per thread.
 #[derive(Debug)]
 pub struct Cleaner {
@@ -272,6 +282,13 @@ impl Cleaner {
             pieces: Vec::new(),
             scratch: Scratch::new(config.decompressed_bytes),
         }
+    }
+
+    /// Takes the memory for large batches from `share`. A larger one than that holds fails the cleaning.
+    #[must_use]
+    pub fn within(mut self, share: &Share) -> Self {
+        self.scratch.decompressor.set_share(Some(share));
+        self
     }
 
     /// Cleans a log. Holds its lock only briefly, to open, create and swap files.
@@ -365,7 +382,7 @@ impl Cleaner {
             let mut source = round.dirty_source(segment.base_offset)?;
             loop {
                 let start = source.position;
-                let len = source.read(&mut self.chunk)?;
+                let len = source.read(&mut self.chunk, self.scratch.decompressor.max_whole_bytes())?;
                 if len == 0 {
                     break;
                 }
@@ -373,12 +390,13 @@ impl Cleaner {
                 round.should_continue(len)?;
 
                 let mut position = start;
-                let mut converted = Vec::new();
                 for entry in any_batches(&self.chunk[..len]) {
                     let entry = entry.map_err(|error| source.corrupt(position, error))?;
-                    let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
-                    let mapped = map_batch(round, &mut self.scratch, &batch);
-                    if !mapped.map_err(|fault| source.corrupt(position, fault))? {
+                    let is_mapped = self.scratch.for_one_batch(|scratch, converted| {
+                        let batch = source.check(&entry, position, &mut scratch.decompressor, converted)?;
+                        map_batch(round, scratch, &batch).map_err(|fault| fault.at(&source, position))
+                    })?;
+                    if !is_mapped {
                         return Ok(());
                     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use milena_records::BatchError;
+use milena_records::{BatchError, CompressionError, RecordError};
 use milena_types::Offset;
 
 /// An error of a log or of a log directory's files.
@@ -69,7 +69,7 @@ pub enum LogError {
         /// Where the batch begins in it, bytes.
         position: u64,
         /// The decoding error.
-        reason: milena_records::RecordError,
+        reason: RecordError,
     },
     /// A text file (checkpoint, `meta.properties`, `partition.metadata`) cannot be parsed.
     #[error("{}: {reason}", path.display())]
@@ -158,6 +158,9 @@ impl LogError {
     /// The base offset of the segment whose files are corrupt, short or gone.
     pub fn damaged_segment(&self) -> Option<Offset> {
         let path = match self {
+            LogError::BadRecord { reason: RecordError::Compression(CompressionError::OutOfMemory { .. }), .. } => {
+                return None;
+            }
             LogError::Corrupt { path, .. } | LogError::BadRecord { path, .. } => path,
             LogError::Io { path, .. } if self.is_missing_data() => path,
             _ => return None,

@@ -2,7 +2,8 @@
 //! use [`batches`](crate::batches).
 
 use crate::legacy::LegacyMessage;
-use crate::{Batch, BatchError, Decompressor, split};
+use crate::validate::walk_stored;
+use crate::{Batch, BatchError, Decompressor, RecordError, TimestampType, split};
 
 /// Decompression limit when reading a wrapper's first offset, in bytes.
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
@@ -91,6 +92,29 @@ impl<'a> AnyBatch<'a> {
     #[inline]
     pub fn partition_leader_epoch(&self) -> i32 {
         self.as_batch().map_or(-1, Batch::partition_leader_epoch)
+    }
+
+    /// Calls `visit` with the timestamp and the offset of each record. A record batch is read in pieces, whatever its size.
+    ///
+    /// # Errors
+    /// For the first record that cannot be read. The earlier ones have been visited.
+    pub fn each_timestamp(
+        &self,
+        decompressor: &mut Decompressor,
+        visit: &mut dyn FnMut(i64, i64),
+    ) -> Result<(), RecordError> {
+        match self {
+            AnyBatch::Batch(batch) => walk_stored(batch, decompressor, |record| {
+                let timestamp = match batch.timestamp_type() {
+                    TimestampType::LogAppendTime => batch.max_timestamp(),
+                    TimestampType::CreateTime => batch.base_timestamp().wrapping_add(record.timestamp_delta),
+                };
+                visit(timestamp, batch.base_offset().wrapping_add(record.offset_delta.into()));
+            }),
+            AnyBatch::Legacy(message) => {
+                message.records(decompressor)?.try_for_each(|record| record.map(|it| visit(it.timestamp, it.offset)))
+            }
+        }
     }
 
     /// Compares the stored checksum with the bytes.

@@ -1,6 +1,7 @@
 //! The four compression codecs, behind the reusable per-thread contexts [`Decompressor`] and [`Compressor`]. Each codec
 //! has a submodule. `record` and `validate` parse the decompressed bytes.
 
+mod allowance;
 mod compressor;
 mod decompressor;
 mod gzip;
@@ -8,6 +9,7 @@ mod lz4;
 mod snappy;
 mod zstd;
 
+pub use allowance::max_whole_bytes;
 pub use compressor::Compressor;
 pub(crate) use decompressor::Pieces;
 pub use decompressor::{Decompressor, Output};
@@ -33,6 +35,12 @@ pub enum CompressionError {
     #[error("decompressed records are longer than the limit of {limit} bytes")]
     LimitExceeded {
         /// The limit, bytes.
+        limit: usize,
+    },
+    /// The batch is too large for the node's memory budget.
+    #[error("the node's memory limit allows {limit} bytes for a batch that is read whole, and this one has more")]
+    OutOfMemory {
+        /// See [`max_whole_bytes`].
         limit: usize,
     },
     /// The bytes are not valid for the codec.

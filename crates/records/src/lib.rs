@@ -24,7 +24,7 @@ pub use any_batch::{AnyBatch, AnyBatches, any_batches};
 pub use batch::{Batch, Compression, TimestampType, add_sequence};
 pub use batch_mut::BatchMut;
 pub use builder::{BatchBuilder, BuildError, HeaderSource};
-pub use compression::{CompressionError, Compressor, Decompressor, Output};
+pub use compression::{CompressionError, Compressor, Decompressor, Output, max_whole_bytes};
 pub use control::{ControlType, EndTransaction, coordinator_epoch, end_transaction_marker};
 pub use crc::crc32c;
 pub use error::BatchError;

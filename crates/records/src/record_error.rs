@@ -44,6 +44,9 @@ pub enum RecordFault {
     /// The record's length is negative.
     #[error("length {0} is negative")]
     NegativeLength(i32),
+    /// The record's length differs from the size of its fields, which were read without regard to it.
+    #[error("its length is wrong")]
+    WrongLength,
     /// The record's length exceeds the remaining body.
     #[error("length {length} exceeds the {available} available bytes")]
     LengthBeyondBytes {

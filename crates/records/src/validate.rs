@@ -56,7 +56,7 @@ pub struct RecordShape {
 /// decompressor's body or record size limit. A body that Kafka's Java decoders cannot read is an error too, even if
 /// [`Batch::records`] can read it.
 pub fn walk(batch: &Batch<'_>, decompressor: &mut Decompressor) -> Result<WalkSummary, RecordError> {
-    let (records_size, summing) = visit_all(batch, decompressor, SummaryBuilder::new(batch))?;
+    let (records_size, summing) = visit_all(Mode::Produced, batch, decompressor, SummaryBuilder::new(batch))?;
     Ok(WalkSummary { records_size, ..summing.summary })
 }
 
@@ -70,7 +70,23 @@ pub fn walk_each(
     decompressor: &mut Decompressor,
     visit: impl FnMut(&RecordShape),
 ) -> Result<u64, RecordError> {
-    visit_all(batch, decompressor, visit).map(|(records_size, _)| records_size)
+    visit_all(Mode::Produced, batch, decompressor, visit).map(|(records_size, _)| records_size)
+}
+
+/// Like [`walk_each`], for a batch of a log. It ends at a wrong length field, as [`Batch::records`] does.
+pub(crate) fn walk_stored(
+    batch: &Batch<'_>,
+    decompressor: &mut Decompressor,
+    mut visit: impl FnMut(&RecordShape),
+) -> Result<(), RecordError> {
+    let mut misfit = None;
+    let walked = visit_all(Mode::Stored, batch, decompressor, |record: &RecordShape| match misfit {
+        None if record.length_fits => visit(record),
+        None => misfit = Some(RecordFault::WrongLength.at(record.index)),
+        Some(_) => {}
+    })
+    .map(drop);
+    misfit.map_or(walked, Err)
 }
 
 /// A record visitor, which is passed and returned by value.
@@ -119,11 +135,16 @@ impl Visit for SummaryBuilder {
 }
 
 /// Returns the decompressed size in bytes, and the visitor.
-fn visit_all<V: Visit>(batch: &Batch<'_>, decompressor: &mut Decompressor, visit: V) -> Result<(u64, V), RecordError> {
+fn visit_all<V: Visit>(
+    mode: Mode,
+    batch: &Batch<'_>,
+    decompressor: &mut Decompressor,
+    visit: V,
+) -> Result<(u64, V), RecordError> {
     let codec = batch.codec()?;
     let count = batch.checked_count()?;
     let max_size = decompressor.max_record_size();
-    match decompressor.open(Mode::Produced, codec, batch.body()) {
+    match decompressor.open(mode, codec, batch.body()) {
         None => walk_plain(batch.body(), count, visit),
         Some(pieces) => walk_compressed(Window::new(pieces), count, max_size, visit),
     }

@@ -17,7 +17,7 @@ use milena_runtime::{Shutdown, Task};
 use milena_types::Offset;
 use parking_lot::{Condvar, Mutex};
 
-use crate::partition::Partition;
+use crate::partition::{Partition, decompression_share};
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
@@ -284,7 +284,8 @@ impl Shared {
             delete_retention_ms: settings.compaction.delete_retention_ms,
             max_record_bytes: settings.records.max_record_bytes,
         };
-        let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
+        let config = self.cleaner_config(settings.records.max_decompressed_bytes());
+        let mut cleaner = Cleaner::new(config).within(decompression_share(partition));
         let mut cleaning = Cleaning { shared: self, partition, number, space: CleaningSpace::new(partition, false) };
         if !partition.repair().check_before_cleaning(|bytes| cleaning.should_continue(bytes)) {
             return Err(CleanError::Aborted);

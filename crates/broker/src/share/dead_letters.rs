@@ -14,11 +14,11 @@ use milena_metadata::ConfigResource;
 use milena_peers::topic_client::PartitionRef;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder, Decompressor};
+use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder};
 use milena_remote::read::{ReadError, Reader};
 use milena_replica::checks::Check;
+use milena_replica::partition::decompressor;
 use milena_replica::partition::{FetchedSlice, Isolation};
-use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
@@ -207,12 +207,14 @@ impl LetterBatch {
 
     /// Adds the letters whose records are in the same batch of the log as `first`.
     fn copy_batch(&mut self, first: DeadLetter, found: &FetchedSlice) -> Result<(), Box<dyn Error>> {
-        let (mut bytes, mut decompressor) = (vec![0; found.slice.len], Decompressor::new(MAX_DECOMPRESSED_BYTES));
+        let mut bytes = vec![0; found.slice.len];
         found.slice.file.read_exact_at(&mut bytes, found.slice.position)?;
         let stored = AnyBatch::first(&bytes)?;
         stored
             .verify_crc()
             .inspect_err(|_| self.share.partition.repair().request_check(Check::Read(first.offset, 0)))?;
+
+        let mut decompressor = decompressor(&self.share.partition);
         if let AnyBatch::Legacy(message) = stored {
             bytes = message.to_batch(&mut decompressor)?;
         }

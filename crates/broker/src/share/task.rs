@@ -6,9 +6,8 @@ use milena_config::group_key::SHARE_AUTO_OFFSET_RESET;
 use milena_config::validator::offset_reset_duration_ms;
 use milena_coordinator::share::{ShareError, SharePartition, ShareState, StateOperation};
 use milena_protocol::ErrorCode;
-use milena_records::Decompressor;
 use milena_replica::millis::millis;
-use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
+use milena_replica::partition::decompressor;
 use milena_types::Offset;
 
 use super::{HostedShare, dead_letters};
@@ -124,7 +123,7 @@ async fn initial_offset(share: &HostedShare) -> Result<Offset, ShareError> {
     let timestamp = context.env.now_ms().saturating_sub(age_ms).max(0);
     let local = Arc::clone(partition);
     let found = context.readers.call(move || {
-        let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
+        let mut decompressor = decompressor(&local);
         let search = |view: &milena_log::LogView| view.offset_for_timestamp(timestamp, &mut decompressor);
         let found = local.read_view(|log| log.view_since(Some(timestamp)), search);
         found.inspect_err(|error| local.note_error(error))

@@ -72,6 +72,16 @@ impl Scratch {
             is_retained: Vec::new(),
         }
     }
+
+    /// Runs `work`, which gets a buffer for a converted message, and then frees what a large batch has taken.
+    pub(super) fn for_one_batch<T>(&mut self, work: impl FnOnce(&mut Self, &mut Vec<u8>) -> T) -> T {
+        let result = work(self, &mut Vec::new());
+        if self.decompressor.release() {
+            self.builder = BatchBuilder::new();
+            self.is_retained = Vec::new();
+        }
+        result
+    }
 }
 
 /// The kind of a control batch's record; `None` when it has no record.

@@ -170,7 +170,7 @@ impl Cleaner {
 
             loop {
                 let start = source.position;
-                let len = source.read(&mut self.chunk)?;
+                let len = source.read(&mut self.chunk, self.scratch.decompressor.max_whole_bytes())?;
                 if len == 0 {
                     break;
                 }
@@ -227,26 +227,30 @@ impl Cleaner {
         self.pieces.clear();
 
         let mut at = 0;
-        let mut converted = Vec::new();
         for entry in any_batches(&self.chunk[..len]) {
             let position = start + at as u64;
             let entry = entry.map_err(|error| source.corrupt(position, error))?;
-            let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
-
             let legacy_codec = match entry {
                 AnyBatch::Batch(_) => None,
                 AnyBatch::Legacy(message) => message.header().compression(),
             };
-            let retained =
-                rules.filter(&batch, legacy_codec, transactions, &mut self.scratch, stats, &mut self.rewritten);
-            match retained.map_err(|fault| source.corrupt(position, fault))? {
-                Retained::Nothing => {}
-                Retained::Dirty => return Err(CleanError::Dirty(Offset(batch.base_offset()))),
+            let retained = self.scratch.for_one_batch(|scratch, converted| {
+                let batch = source.check(&entry, position, &mut scratch.decompressor, converted)?;
+                let retained = rules.filter(&batch, legacy_codec, transactions, scratch, stats, &mut self.rewritten);
+                match retained.map_err(|fault| fault.at(source, position))? {
+                    Retained::Dirty => Err(CleanError::Dirty(Offset(batch.base_offset()))),
+                    retained => Ok(retained),
+                }
+            })?;
+
+            match retained {
+                Retained::Nothing | Retained::Dirty => {}
                 Retained::Verbatim => {
-                    if let Some(target) = &mut target {
-                        target.note(&batch)?;
+                    // A legacy message is never kept verbatim.
+                    if let (Some(target), Some(batch)) = (&mut target, entry.as_batch()) {
+                        target.note(batch)?;
                     }
-                    push(&mut self.pieces, Piece::Read(at..at + batch.size()));
+                    push(&mut self.pieces, Piece::Read(at..at + entry.size()));
                 }
                 Retained::Rewritten(range) => {
                     let bytes = &self.rewritten[range.clone()];

@@ -146,32 +146,25 @@ impl LogView {
         matches: impl Fn(i64, Offset) -> bool,
     ) -> Result<Option<TimestampOffset>> {
         let path = segment.path(&self.files);
-        let bad = |reason| LogError::BadRecord { path: path.clone(), position: header.position, reason };
-        let mut bytes = vec![0; header.size as usize];
-        segment.file(&self.files)?.read_exact_at(&mut bytes, header.position).context("reading", &path)?;
+        let file = segment.file(&self.files)?;
 
-        let leader_epoch = header.leader_epoch;
-        match AnyBatch::first(&bytes)? {
-            AnyBatch::Batch(batch) => {
-                for record in batch.records(decompressor).map_err(bad)? {
-                    let record = record.map_err(bad)?;
-                    let timestamp = record.timestamp(&batch);
-                    let offset = Offset(record.offset(&batch));
-                    if matches(timestamp, offset) {
-                        return Ok(Some(TimestampOffset { timestamp, offset, leader_epoch }));
-                    }
-                }
+        let mut found = None;
+        let mut visit = |timestamp, offset| {
+            if found.is_none() && matches(timestamp, Offset(offset)) {
+                found = Some(TimestampOffset { timestamp, offset: Offset(offset), leader_epoch: header.leader_epoch });
             }
-            AnyBatch::Legacy(message) => {
-                for record in message.records(decompressor).map_err(bad)? {
-                    let record = record.map_err(bad)?;
-                    let offset = Offset(record.offset);
-                    if matches(record.timestamp, offset) {
-                        return Ok(Some(TimestampOffset { timestamp: record.timestamp, offset, leader_epoch }));
-                    }
-                }
-            }
-        }
-        Ok(None)
+        };
+        let mut search = || {
+            decompressor.reserve(header.size as usize);
+            let mut bytes = vec![0; header.size as usize];
+            file.read_exact_at(&mut bytes, header.position).context("reading", &path)?;
+            let walked = AnyBatch::first(&bytes)?.each_timestamp(decompressor, &mut visit);
+            walked.map_err(|reason| LogError::BadRecord { path: path.clone(), position: header.position, reason })
+        };
+        let searched = search();
+        decompressor.release();
+
+        // What follows the match does not matter.
+        if found.is_some() { Ok(found) } else { searched.map(|()| None) }
     }
 }

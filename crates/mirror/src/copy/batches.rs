@@ -7,17 +7,15 @@ use std::ops::Range;
 use milena_config::mirror::MAX_GAP;
 use milena_records::{
     AnyBatch, Batch, BatchBuilder, BatchError, BatchMut, BuildError, Compressor, Decompressor, RebuildError,
-    RecordError, add_sequence, any_batches, batches,
+    RecordError, add_sequence, any_batches, batches, max_whole_bytes,
 };
-use milena_replica::partition::push_fillers;
-use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
+use milena_replica::partition::{Partition, decompression_share, decompressor, push_fillers};
 use milena_types::{LeaderEpoch, Offset};
 
 use super::continuity::Digest;
 use super::epochs::Run;
+use super::pace::MAX_FETCH_BYTES;
 
-/// Conversions and fillers end at this size. The next fetch gets the rest again.
-const MAX_REWRITTEN_BYTES: usize = 32 << 20;
 /// A response is used up to this many of the source's epochs, which keeps its checkpoint short.
 const MAX_EPOCHS: usize = 8;
 
@@ -35,12 +33,17 @@ pub(super) enum Malformed {
     Order(i64),
 }
 
+/// Conversions and fillers end at this size. The next fetch gets the rest again.
+fn max_rewritten_bytes(partition: &Partition) -> usize {
+    max_whole_bytes(decompression_share(partition)).min(4 * MAX_FETCH_BYTES)
+}
+
 /// The same records as batches of format 2, if any has an older format. Those have no leader epoch.
-pub(super) fn converted(records: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
+pub(super) fn converted(partition: &Partition, records: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
     if !batches(records).any(|batch| matches!(batch, Err(BatchError::LegacyMagic(_)))) {
         return Ok(None);
     }
-    let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
+    let mut decompressor = decompressor(partition);
     let mut out = Vec::new();
     for entry in any_batches(records) {
         let appended =
@@ -48,7 +51,7 @@ pub(super) fn converted(records: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
         match appended {
             Err(Malformed::Batch(BatchError::Truncated { .. })) => break,
             Err(error) if out.is_empty() => return Err(error),
-            Ok(()) if out.len() < MAX_REWRITTEN_BYTES => {}
+            Ok(()) if out.len() < max_rewritten_bytes(partition) => {}
             _ => break,
         }
     }
@@ -137,7 +140,12 @@ pub(super) fn check(
 }
 
 /// Trims a first batch that overlaps the log end, and puts fillers into the gaps. Also returns their offsets.
-pub(super) fn rewritten(new: &[u8], mut next: Offset, epoch: LeaderEpoch) -> Result<(Vec<u8>, i64), Malformed> {
+pub(super) fn rewritten(
+    partition: &Partition,
+    new: &[u8],
+    mut next: Offset,
+    epoch: LeaderEpoch,
+) -> Result<(Vec<u8>, i64), Malformed> {
     let mut out = Vec::with_capacity(new.len());
     let mut skipped = 0;
     for batch in batches(new) {
@@ -148,12 +156,12 @@ pub(super) fn rewritten(new: &[u8], mut next: Offset, epoch: LeaderEpoch) -> Res
             skipped += base - next;
         }
         if base < next {
-            trim(&batch, next, &mut out)?;
+            trim(partition, &batch, next, &mut out)?;
         } else {
             out.extend_from_slice(batch.bytes());
         }
         next = Offset(batch.next_offset());
-        if out.len() >= MAX_REWRITTEN_BYTES || skipped >= MAX_GAP {
+        if out.len() >= max_rewritten_bytes(partition) || skipped >= MAX_GAP {
             break;
         }
     }
@@ -161,14 +169,15 @@ pub(super) fn rewritten(new: &[u8], mut next: Offset, epoch: LeaderEpoch) -> Res
 }
 
 /// Appends the records of `batch` from an offset inside it.
-fn trim(batch: &Batch<'_>, from: Offset, out: &mut Vec<u8>) -> Result<(), Malformed> {
+fn trim(partition: &Partition, batch: &Batch<'_>, from: Offset, out: &mut Vec<u8>) -> Result<(), Malformed> {
     let dropped = i32::try_from(from.0 - batch.base_offset()).expect("the offset is inside the batch");
     let mut builder = BatchBuilder::new().like(batch).base_offset(from.0);
     if batch.base_sequence() >= 0 {
         builder.set_base_sequence(add_sequence(batch.base_sequence(), dropped));
     }
     let mut next = dropped;
-    for record in batch.records(&mut Decompressor::new(MAX_DECOMPRESSED_BYTES))? {
+    let mut decompressor = decompressor(partition);
+    for record in batch.records(&mut decompressor)? {
         let record = record?;
         if (next..=batch.last_offset_delta()).contains(&record.offset_delta) {
             builder.push_record(record.offset_delta - dropped, record.timestamp(batch), &record);
@@ -188,8 +197,8 @@ fn trim(batch: &Batch<'_>, from: Offset, out: &mut Vec<u8>) -> Result<(), Malfor
 }
 
 /// The records of whole batches whose offsets are in `offsets`.
-pub(super) fn digests(bytes: &[u8], offsets: &Range<Offset>) -> Result<Vec<Digest>, Malformed> {
-    let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
+pub(super) fn digests(partition: &Partition, bytes: &[u8], offsets: &Range<Offset>) -> Result<Vec<Digest>, Malformed> {
+    let mut decompressor = decompressor(partition);
     let mut digests = Vec::new();
     let is_wanted = |batch: &Batch<'_>| batch.count() > 0 && Offset(batch.next_offset()) > offsets.start;
     for batch in batches(bytes).map_while(Result::ok).filter(is_wanted) {

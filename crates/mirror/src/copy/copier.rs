@@ -209,7 +209,7 @@ impl Copier {
         self.confirm(round.confirmed_ms);
         self.assignment.progress.lock().source_end = Some(reading.end);
 
-        let mut converted = batches::converted(records)?;
+        let mut converted = batches::converted(&self.assignment.partition, records)?;
         let records = converted.as_deref_mut().unwrap_or(records);
         let checked = batches::check(records, self.log_end, reading.end, self.assignment.epoch)?;
         self.compare(&records[..checked.known], reading)?;
@@ -260,24 +260,24 @@ impl Copier {
 
     fn compare(&self, known: &[u8], reading: &Reading) -> Result<(), Failure> {
         let Some(base) = known.first_chunk().map(|base| Offset(i64::from_be_bytes(*base))) else { return Ok(()) };
+        let partition = &self.assignment.partition;
         if let Some(RemoteTail { offsets, digests }) = self.remote_tail.as_ref().filter(|it| !it.digests.is_empty()) {
             let offsets = offsets.start.max(reading.start)..offsets.end;
-            continuity::compare(digests, &batches::digests(known, &offsets)?, Some(offsets.start))?;
+            continuity::compare(digests, &batches::digests(partition, known, &offsets)?, Some(offsets.start))?;
         }
 
-        let partition = &self.assignment.partition;
         let Some(start) = tail::start(partition)? else { return Ok(()) };
         let offsets = base.max(start).max(reading.start)..self.log_end;
         let local = tail::read(partition, offsets.clone())?;
-        let local = batches::converted(&local)?.unwrap_or(local);
+        let local = batches::converted(partition, &local)?.unwrap_or(local);
         // Some batches that a source accepts cannot be decompressed.
         if batches::are_same(&local, known) {
             return Ok(());
         }
         let complete_from = (!partition.settings().log.compact).then_some(offsets.start);
         Ok(continuity::compare(
-            &batches::digests(&local, &offsets)?,
-            &batches::digests(known, &offsets)?,
+            &batches::digests(partition, &local, &offsets)?,
+            &batches::digests(partition, known, &offsets)?,
             complete_from,
         )?)
     }
@@ -296,7 +296,8 @@ impl Copier {
         let copied_ms = (!is_compacted).then(|| milena_log::write_time(new, reading.written_ms, now_ms));
 
         if gap.is_some() || checked.known > checked.new.start {
-            let (rewritten, skipped) = batches::rewritten(new, self.log_end, self.assignment.epoch)?;
+            let (rewritten, skipped) =
+                batches::rewritten(&self.assignment.partition, new, self.log_end, self.assignment.epoch)?;
             self.append(&rewritten, if is_compacted { 0 } else { skipped }, copied_ms, now_ms)?;
         } else {
             self.append(new, 0, copied_ms, now_ms)?;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_memory::Use;
 use milena_metadata::PartitionId;
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::messages::{FetchRequest, MetadataRequest};
@@ -147,7 +148,8 @@ impl<'a> Link<'a> {
 
     async fn run(mut self) -> Result<(), SourceError> {
         let env = &self.context.host.env;
-        let mut limit = MIN_FETCH_BYTES;
+        let memory = env.memory(Use::Mirrors).divide();
+        let mut limit = next_limit(0, 0, Duration::ZERO, memory.bytes());
         let mut next_scan = Instant::now();
         loop {
             if self.queues.unlisted.borrow_mut().remove(self.leader) {
@@ -162,13 +164,13 @@ impl<'a> Link<'a> {
             let started = Instant::now();
             let rate = self.context.mirror().throttle.and_then(|rate| usize::try_from(rate).ok());
             let mut received = self.fetch(rate.map_or(limit, |rate| rate.min(limit))).await?;
-            limit = next_limit(limit, received, started.elapsed(), self.queues.inboxes.borrow().len());
+            limit = next_limit(limit, received, started.elapsed(), memory.bytes());
             if started >= next_scan {
                 self.find_retained().await?;
                 let pause = if self.renew_checkpoints().await { SCAN_INTERVAL } else { FAILED_SCAN_INTERVAL };
                 next_scan = Instant::now() + pause;
             }
-            if received < MIN_FETCH_BYTES / 2 {
+            if received < limit.min(MIN_FETCH_BYTES) / 2 {
                 sleep_until(started + LINGER).await;
             }
             loop {

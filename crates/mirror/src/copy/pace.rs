@@ -4,21 +4,22 @@ use std::time::Duration;
 
 pub(super) const MIN_FETCH_BYTES: usize = 1 << 20;
 pub(super) const MAX_FETCH_BYTES: usize = 8 << 20;
-/// The responses of all of a mirror's links together, unless each has the minimum.
-const MAX_TOTAL_BYTES: usize = 128 << 20;
+/// A response is in memory up to this many times: while its buffer grows, and beside its rewritten batches.
+const COPIES: usize = 3;
 /// A round trip of this length is worth a larger response. Below it, a small one stays in the CPU's cache.
 const LONG_ROUND: Duration = Duration::from_millis(10);
 /// Above this, bandwidth is the limit, and a larger response could time out.
 const SLOW_ROUND: Duration = Duration::from_secs(2);
 
-/// The size limit of a link's next response, after one with `received` bytes that took `round`.
-pub(super) fn next_limit(limit: usize, received: usize, round: Duration, links: usize) -> usize {
+/// The size limit of a link's next response, after one with `received` bytes that took `round`. `memory` is the
+/// link's part of the budget. The source sends one batch at any limit.
+pub(super) fn next_limit(limit: usize, received: usize, round: Duration, memory: usize) -> usize {
     let wanted = match round {
         _ if round >= SLOW_ROUND || round < LONG_ROUND / 4 => limit / 2,
         _ if round >= LONG_ROUND && received >= limit / 2 => limit * 2,
         _ => limit,
     };
-    wanted.min(MAX_TOTAL_BYTES / links.max(1)).clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES)
+    wanted.clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES).min(memory / COPIES)
 }
 
 /// The bytes that a mirror's links have received above its rate. Times are from the monotonic clock.
@@ -48,19 +49,19 @@ mod tests {
 
     #[test]
     fn responses_grow_only_while_the_round_trip_is_the_limit() {
-        for (limit, received, round_ms, links, expected) in [
-            (2, 2, 50, 1, 4),
-            (8, 8, 50, 1, 8),
-            (4, 1, 50, 1, 4),
-            (4, 4, 5, 1, 4),
-            (4, 4, 1, 1, 2),
-            (4, 4, 2000, 1, 2),
-            (1, 1, 2000, 1, 1),
-            (4, 4, 50, 64, 2),
-            (4, 4, 50, 500, 1),
+        for (limit, received, round_ms, memory, expected) in [
+            (2, 2, 50, 99, 4),
+            (8, 8, 50, 99, 8),
+            (4, 1, 50, 99, 4),
+            (4, 4, 5, 99, 4),
+            (4, 4, 1, 99, 2),
+            (4, 4, 2000, 99, 2),
+            (1, 1, 2000, 99, 1),
+            (4, 4, 50, 6, 2),
+            (4, 4, 50, 3, 1),
         ] {
-            let next = next_limit(limit << 20, received << 20, Duration::from_millis(round_ms), links);
-            assert_eq!(next, expected << 20, "{limit} {received} {round_ms} {links}");
+            let next = next_limit(limit << 20, received << 20, Duration::from_millis(round_ms), memory << 20);
+            assert_eq!(next, expected << 20, "{limit} {received} {round_ms} {memory}");
         }
     }
 

@@ -80,7 +80,7 @@ async fn read(remote: &RemoteBatches, partition: &Arc<Partition>) -> Result<Remo
         if batch.count() > 0 && !batch.is_control() {
             let next = Offset(batch.next_offset());
             let offsets = base.max(next - MAX_RECORDS)..next;
-            let digests = batches::digests(&bytes, &offsets);
+            let digests = batches::digests(partition, &bytes, &offsets);
             return Ok(digests.map(|digests| RemoteTail { offsets, digests }).unwrap_or_default());
         }
         end = base.min(end - 1);

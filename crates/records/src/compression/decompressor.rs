@@ -1,6 +1,9 @@
 //! The reusable decompressor: a size-limited output buffer and dispatch by codec. A codec stream yields one piece at a
 //! time, so the same code can buffer a whole body or scan it through a small window.
 
+use milena_memory::Share;
+
+use super::allowance::Allowance;
 use super::gzip::{GzipContext, GzipStream};
 use super::lz4::Lz4Stream;
 use super::snappy::SnappyStream;
@@ -38,6 +41,42 @@ impl Decompressor {
         }
     }
 
+    /// Takes the memory for large batches from `share`, and may block the thread for it.
+    ///
+    /// It keeps that memory until it is dropped or [released](Self::release). Until then, its thread must neither wait
+    /// for a log's lock nor run another task, because either may wait for the share.
+    #[must_use]
+    pub fn within(mut self, share: &Share) -> Self {
+        self.set_share(Some(share));
+        self
+    }
+
+    /// Begins or ends what [`within`](Self::within) does.
+    #[inline]
+    pub fn set_share(&mut self, share: Option<&Share>) {
+        self.output.allowance.share = share.cloned();
+    }
+
+    /// The largest batch that it holds whole within its share.
+    pub fn max_whole_bytes(&self) -> usize {
+        self.output.allowance.max_whole_bytes()
+    }
+
+    /// Waits until the caller may read or copy a stored batch of this size.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.output.allowance.lease(bytes);
+    }
+
+    /// Frees the memory of a large batch, and returns whether there was one.
+    #[inline]
+    pub fn release(&mut self) -> bool {
+        let Some(_lease) = self.output.allowance.lease.take() else { return false };
+        self.output.buffer = Vec::new();
+        self.output.filled = 0;
+        self.zstd = ZstdContext::default();
+        true
+    }
+
     /// Maximum decompressed size of one body, in bytes.
     pub fn limit(&self) -> usize {
         self.limit
@@ -67,7 +106,8 @@ impl Decompressor {
     /// Decompresses the whole body into this decompressor's buffer. Returns `body` itself if it is not compressed.
     ///
     /// # Errors
-    /// [`CompressionError::LimitExceeded`] as soon as the limit is exceeded, or [`CompressionError::Malformed`].
+    /// [`CompressionError::LimitExceeded`] or [`CompressionError::OutOfMemory`] as soon as a limit is exceeded, or
+    /// [`CompressionError::Malformed`].
     pub fn decompress<'r>(&'r mut self, codec: Compression, body: &'r [u8]) -> Result<&'r [u8], CompressionError> {
         self.decompress_as(Mode::Stored, codec, body)
     }
@@ -79,6 +119,7 @@ impl Decompressor {
         body: &'r [u8],
     ) -> Result<&'r [u8], CompressionError> {
         let Some(Pieces { mut stream, output, .. }) = self.open(mode, codec, body) else { return Ok(body) };
+        output.limit = output.limit.min(output.allowance.max_whole_bytes());
         stream.append_all(output)?;
         Ok(output.filled())
     }
@@ -156,6 +197,11 @@ impl Pieces<'_> {
         self.stored.unwrap_or_else(|| self.output.filled())
     }
 
+    /// Makes room for the caller's copy of a record of this size.
+    pub(crate) fn hold(&mut self, bytes: usize) -> Result<(), CompressionError> {
+        self.output.allowance.hold(bytes)
+    }
+
     /// Advances to the next non-empty piece. Returns false at the end of the body.
     pub(crate) fn next_piece(&mut self) -> Result<bool, CompressionError> {
         self.stored = None;
@@ -225,6 +271,7 @@ pub struct Output {
     before: u64,
     /// Length of the slice that `space` returned and that is not yet committed by `advance`.
     given: usize,
+    pub(super) allowance: Allowance,
 }
 
 impl Output {
@@ -265,6 +312,18 @@ impl Output {
         self.filled = 0;
     }
 
+    /// Makes room for a decoder's window or block. While a body is read in pieces, nothing else of it is in memory, so that
+    /// may have twice the size of a whole batch.
+    pub(super) fn hold_window(&mut self, bytes: usize) -> Result<(), CompressionError> {
+        self.allowance.lease(bytes);
+        self.allowance.hold(bytes / 2)
+    }
+
+    /// The size of the body so far.
+    pub(super) fn produced(&self) -> usize {
+        self.produced
+    }
+
     /// Bytes left before the limit.
     pub(super) fn spare_capacity(&self) -> usize {
         self.limit - self.produced
@@ -277,6 +336,7 @@ impl Output {
         if self.buffer.len() < end {
             // The buffer doubles, but not beyond the size that the limit can need.
             let len = end.max(FIRST_BUFFER).max(self.buffer.len().saturating_mul(2).min(self.limit.saturating_add(1)));
+            self.allowance.lease(len);
             self.buffer.resize(len, 0);
         }
 
@@ -311,6 +371,9 @@ impl Output {
     }
 
     pub(super) fn exceeded(&self) -> CompressionError {
-        CompressionError::LimitExceeded { limit: self.limit }
+        match self.limit {
+            limit if limit == self.allowance.max_whole_bytes() => CompressionError::OutOfMemory { limit },
+            limit => CompressionError::LimitExceeded { limit },
+        }
     }
 }

@@ -101,6 +101,7 @@ impl<'a> SnappyStream<'a> {
         if length > output.spare_capacity() {
             return Err(output.exceeded());
         }
+        output.hold_window(length)?;
 
         let written = self.decoder.decompress(block, output.space(length)).map_err(|_| broken)?;
         output.advance(written)

@@ -263,3 +263,51 @@ fn decompressed_bytes_are_counted_including_a_failed_piece() {
     }
     assert_eq!(decompressor.produced(), expected + 400_002);
 }
+
+#[test]
+fn a_large_body_takes_the_share_and_one_beyond_it_is_read_only_in_pieces() {
+    let budget = milena_memory::Budget::new(Some(128 << 20));
+    let share = budget.share(milena_memory::Use::Decompression);
+    let limit = max_whole_bytes(share);
+    let mut decompressor = Decompressor::new(usize::MAX).within(share);
+
+    for codec in Compression::ALL.into_iter().filter(|codec| *codec != Compression::None) {
+        let [small, largest, beyond] = [1000, limit, 3 * limit].map(|len| {
+            let mut body = Vec::new();
+            Compressor::new().compress(codec, codec.default_level(), &vec![0; len], &mut body).unwrap();
+            body
+        });
+
+        assert_eq!(decompressor.decompress(codec, &small).map(<[u8]>::len), Ok(1000));
+        assert_eq!(share.used(), 0, "{codec:?}");
+
+        assert_eq!(decompressor.decompress(codec, &largest).map(<[u8]>::len), Ok(limit));
+        assert_eq!(decompressor.decompress(codec, &beyond).err(), Some(CompressionError::OutOfMemory { limit }));
+        assert_eq!(share.free(), 0, "{codec:?}");
+
+        let mut pieces = decompressor.open(Mode::Stored, codec, &beyond).unwrap();
+        while pieces.next_piece().unwrap() {}
+        decompressor.release();
+        assert_eq!((share.used(), decompressor.buffer_size()), (0, 0), "{codec:?}");
+    }
+}
+
+#[test]
+fn a_window_or_a_block_beyond_the_share_is_refused() {
+    let budget = milena_memory::Budget::new(Some(128 << 20));
+    let share = budget.share(milena_memory::Use::Decompression);
+    let zeros = vec![0; share.limit()];
+
+    let mut wide = Vec::with_capacity(1 << 20);
+    let mut context = zstd_safe::CCtx::create();
+    context.set_parameter(zstd_safe::CParameter::WindowLog(27)).unwrap();
+    context.compress2(&mut wide, &zeros).unwrap();
+    let raw = snap::raw::Encoder::new().compress_vec(&zeros).unwrap();
+
+    for (codec, body) in [(Compression::Zstd, wide), (Compression::Snappy, raw)] {
+        let mut decompressor = Decompressor::new(usize::MAX).within(share);
+        let mut pieces = decompressor.open(Mode::Produced, codec, &body).unwrap();
+        let end = std::iter::repeat_with(|| pieces.next_piece()).find(|more| *more != Ok(true));
+        assert!(matches!(end, Some(Err(CompressionError::OutOfMemory { .. }))), "{codec:?}: {end:?}");
+    }
+}

@@ -22,6 +22,8 @@ const KAFKA_INPUT: usize = (128 << 10) + 3;
 const SINGLE_SEGMENT: u8 = 0x20;
 /// Up to this size, one call without a window is faster. Above it, both cost the same and pieces need less memory.
 const ONE_CALL: usize = 2 << 20;
+/// A decoder takes less than this beside its window.
+const CONTEXT_BYTES: usize = 512 << 10;
 /// A context whose window has grown beyond this is dropped after use.
 const RETAINED_CONTEXT: usize = 16 << 20;
 
@@ -186,6 +188,8 @@ impl<'a> ZstdStream<'a> {
         let written = space.pos();
         self.input = &self.input[read..];
         output.advance(written)?;
+        // A window takes memory only as it fills.
+        output.hold_window(decoder.sizeof().saturating_sub(CONTEXT_BYTES).min(output.produced()))?;
 
         // The hint is 0 exactly at the end of a frame. No progress within a frame means that its input is missing.
         if read == 0 && written == 0 && hint != 0 {

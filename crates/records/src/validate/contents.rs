@@ -62,6 +62,7 @@ fn next_record<'r>(window: &'r mut Window<'_>, limit: i32, joined: &'r mut Vec<u
                 return Err(RecordFault::Truncated.into());
             }
             let step = window.available().min(size - joined.len());
+            window.pieces.hold(joined.len() + step).map_err(Stop::Compression)?;
             joined.extend_from_slice(take(window, step));
         }
         joined.as_slice()

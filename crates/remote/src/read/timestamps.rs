@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use milena_log::TimestampOffset;
-use milena_records::{AnyBatch, Decompressor, RecordError, any_batches};
+use milena_memory::Use;
+use milena_records::{Decompressor, RecordError, any_batches};
 use milena_replica::partition::Partition;
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::{LeaderEpoch, Offset};
@@ -108,7 +109,8 @@ impl Reader {
         let mut search = Search { goal, timestamp, offsets: span.offsets.clone(), found: None };
         while !search.is_done() && !batches.is_at_end() && batches.position.offset < span.offsets.end {
             let buffer = batches.step(&mut |_| true).await?;
-            let searched = self.pool.call(move || search.scan(&buffer.get(0..buffer.len())));
+            let decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES).within(self.env.memory(Use::Decompression));
+            let searched = self.pool.call(move || search.scan(&buffer.get(0..buffer.len()), decompressor));
             search = searched.await.ok_or(ReadError::Stopped)?.map_err(|error| batches.reject(error))?;
         }
         Ok(search.found)
@@ -154,26 +156,17 @@ impl Search {
     }
 
     /// Decompresses, so it may be slow. The batches are verified.
-    fn scan(mut self, batches: &[u8]) -> Result<Self, RecordError> {
-        let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
+    fn scan(mut self, batches: &[u8], mut decompressor: Decompressor) -> Result<Self, RecordError> {
         for batch in any_batches(batches).flatten() {
             if !self.wants(batch.max_timestamp()) {
                 continue;
             }
             let leader_epoch = LeaderEpoch::from_wire(batch.partition_leader_epoch());
-            let mut check = |timestamp, offset| {
-                if self.wants(timestamp) && self.offsets.contains(&offset) {
-                    self.found = Some(TimestampOffset { timestamp, offset, leader_epoch });
+            batch.each_timestamp(&mut decompressor, &mut |timestamp, offset| {
+                if self.wants(timestamp) && self.offsets.contains(&Offset(offset)) {
+                    self.found = Some(TimestampOffset { timestamp, offset: Offset(offset), leader_epoch });
                 }
-            };
-            match batch {
-                AnyBatch::Batch(batch) => batch
-                    .records(&mut decompressor)?
-                    .try_for_each(|record| record.map(|it| check(it.timestamp(&batch), Offset(it.offset(&batch)))))?,
-                AnyBatch::Legacy(message) => message
-                    .records(&mut decompressor)?
-                    .try_for_each(|record| record.map(|it| check(it.timestamp, Offset(it.offset))))?,
-            }
+            })?;
         }
         Ok(self)
     }

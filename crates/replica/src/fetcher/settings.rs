@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
+use milena_memory::Part;
 use milena_metadata::MetadataVersion;
 use milena_rpc::TcpConnector;
 use tokio::time::Instant;
@@ -41,11 +42,12 @@ impl FetchSettings {
 
 /// The size of the next response, which follows the time of the last one's sync. All topics of a fetcher wait for that
 /// sync, so a small one would otherwise wait behind the bulk of a large one.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct ResponseLimit {
-    pub bytes: i32,
+    bytes: i32,
     /// `replica.fetch.response.max.bytes`.
     max_bytes: i32,
+    memory: Part,
 }
 
 impl ResponseLimit {
@@ -53,8 +55,13 @@ impl ResponseLimit {
     const FAST_SYNC: Duration = Duration::from_millis(10);
     const SLOW_SYNC: Duration = Duration::from_millis(20);
 
-    pub(super) fn new(max_bytes: i32) -> Self {
-        Self { bytes: max_bytes, max_bytes }
+    pub(super) fn new(max_bytes: i32, memory: Part) -> Self {
+        Self { bytes: max_bytes, max_bytes, memory }
+    }
+
+    /// A response takes up to twice its size while its buffer grows. The leader sends one batch at any limit.
+    pub(super) fn bytes(&self) -> i32 {
+        self.bytes.min(i32::try_from(self.memory.bytes() / 2).unwrap_or(i32::MAX))
     }
 
     /// A follower that is behind delays no commit, and needs its full speed.
@@ -114,6 +121,8 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
+    use milena_memory::{Budget, Use};
+
     use super::*;
 
     const MAX: Duration = Duration::from_millis(30);
@@ -131,7 +140,7 @@ mod tests {
 
     #[test]
     fn the_response_limit_follows_the_time_of_the_syncs() {
-        let mut limit = ResponseLimit::new(6 << 20);
+        let mut limit = ResponseLimit::new(6 << 20, Budget::default().share(Use::Replication).divide());
         for (ms, is_behind, kib) in [
             (21, false, 3072),
             (15, false, 3072),
@@ -142,8 +151,18 @@ mod tests {
             (9, false, 6144),
         ] {
             limit.adjust(Duration::from_millis(ms), is_behind);
-            assert_eq!(limit.bytes >> 10, kib, "{ms} ms");
+            assert_eq!(limit.bytes() >> 10, kib, "{ms} ms");
         }
+    }
+
+    #[test]
+    fn the_responses_of_all_fetchers_fit_their_share_twice() {
+        let budget = Budget::new(Some(128 << 20));
+        let share = budget.share(Use::Replication);
+
+        let limits = [(); 4].map(|()| ResponseLimit::new(10 << 20, share.divide()));
+
+        assert_eq!(limits.iter().map(|limit| 2 * limit.bytes() as usize).sum::<usize>(), share.limit());
     }
 
     #[test]

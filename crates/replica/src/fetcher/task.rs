@@ -7,6 +7,7 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_isr::ReplicationQuota;
 use milena_log::RemoteState;
+use milena_memory::Use;
 use milena_metadata::{Endpoint, MetadataVersion};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::ReplicaState;
@@ -121,7 +122,8 @@ impl<'t> Fetcher<'t> {
 
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
         let downloads = Downloads::default();
-        let response_limit = ResponseLimit::new(settings.response_max_bytes);
+        let memory = context.storage.env().memory(Use::Replication).divide();
+        let response_limit = ResponseLimit::new(settings.response_max_bytes, memory);
         Self { context, settings, response_limit, leader, endpoint, peer, inbox, role, siblings, followed, downloads }
     }
 
@@ -305,7 +307,7 @@ impl<'t> Fetcher<'t> {
         request.max_wait_ms =
             i32::try_from(max_wait.unwrap_or_default().as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
         request.min_bytes = self.settings.min_bytes;
-        request.max_bytes = self.response_limit.bytes;
+        request.max_bytes = self.response_limit.bytes();
 
         let replica_id = self.context.node_id.0;
         if version >= REPLICA_STATE_VERSION {

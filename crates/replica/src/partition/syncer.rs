@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use milena_io::Rng;
 use milena_log::{Group, JournalEntry, LogError};
+use milena_memory::{Lease, Use};
 use milena_runtime::{Env, ThreadPool};
 use parking_lot::{Condvar, Mutex};
 
@@ -50,6 +51,8 @@ pub(crate) struct Syncer {
     env: Env,
     directory: Arc<Directory>,
     limits: Limits,
+    /// For the buffer of the group.
+    _memory: Lease,
     metrics: Arc<ReplicaMetrics>,
     thread: ThreadPool,
     queue: Mutex<Queue>,
@@ -89,7 +92,8 @@ struct Round {
 impl Syncer {
     pub(super) fn new(flusher: &Flusher, directory: &Arc<Directory>) -> Self {
         let Flusher { env, metrics, threads, preparers, .. } = flusher;
-        let limits = Limits::of(env);
+        let mut limits = Limits::of(env);
+        let memory = limits.lease_group(env.memory(Use::Journal));
         let group = Group::new(limits.group_bytes);
         let round = Round { partitions: VecDeque::new(), fetchers: 0, slot: None, group, entries: Vec::new() };
         let queue = Queue { partitions: VecDeque::new(), fetchers: 0, idle: Some(Box::new(round)), is_stopped: false };
@@ -97,6 +101,7 @@ impl Syncer {
             env: env.clone(),
             directory: Arc::clone(directory),
             limits,
+            _memory: memory,
             metrics: Arc::clone(metrics),
             thread: env.pool("syncer", 1),
             queue: Mutex::new(queue),

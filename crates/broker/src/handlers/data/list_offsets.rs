@@ -20,7 +20,6 @@ use milena_protocol::messages::list_offsets_response::{
     CompactedLog, ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode};
-use milena_records::Decompressor;
 use milena_remote::read::ReadError;
 use milena_replica::millis::millis;
 use milena_types::{LeaderEpoch, Offset};
@@ -32,7 +31,7 @@ use crate::handlers::services::{Readers, RemoteReader};
 use milena_api::ListenerKind;
 use milena_api::{Api, Cost, Handler};
 use milena_api::{Call, OwnedRequest, RequestError};
-use milena_replica::partition::Partition;
+use milena_replica::partition::{Partition, decompressor};
 
 type State = (GuardedReplicas, Readers, RemoteReader, Arc<Ages>, (Arc<Failover>, Arc<GuardedCoordinators>), GuardedEnv);
 
@@ -50,8 +49,6 @@ const CONSUMER: i32 = -1;
 const DEBUGGING: i32 = -2;
 /// First version whose clients know OFFSET_NOT_AVAILABLE.
 const FIRST_NOT_AVAILABLE_VERSION: i16 = 5;
-/// Maximum decompressed size of a batch that is searched for a timestamp, in bytes.
-const MAX_DECOMPRESSED: usize = 256 << 20;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -338,7 +335,6 @@ struct Lookup {
     version: i16,
     bound: Bound,
     needs_leader: bool,
-    decompressor: Decompressor,
     remote: RemoteReader,
     /// The request's limit for remote searches.
     timeout: Option<Duration>,
@@ -351,7 +347,6 @@ impl Lookup {
             version,
             bound,
             needs_leader: request.replica_id != DEBUGGING,
-            decompressor: Decompressor::new(MAX_DECOMPRESSED),
             remote: remote.clone(),
             timeout: (request.timeout_ms > 0).then(|| millis(request.timeout_ms)),
             searches: VecDeque::new(),
@@ -424,7 +419,7 @@ impl Lookup {
     fn find_record(&mut self, timestamp: i64, partition: &Arc<Partition>, is_current: Result<(), ErrorCode>) -> Found {
         let limit = self.bound.offset(partition);
         let expected = Some(timestamp).filter(|&timestamp| timestamp != MAX_TIMESTAMP);
-        let local = self.search_local(expected, partition).map_err(|error| code_of(partition, &error))?;
+        let local = Self::search_local(expected, partition).map_err(|error| code_of(partition, &error))?;
         let visible = move |found: Option<TimestampOffset>| match found {
             Some(found) if found.offset < limit => Ok(Some(found)),
             _ => is_current.map(|()| None),
@@ -446,24 +441,18 @@ impl Lookup {
     }
 
     /// Searches the local log for the first record from the `expected` timestamp on, or else for the largest timestamp.
-    fn search_local(
-        &mut self,
-        expected: Option<i64>,
-        partition: &Partition,
-    ) -> Result<Option<TimestampOffset>, LogError> {
-        let found = partition.read_view(|log: &Log| log.view_since(expected), |view| self.search(expected, view))?;
+    fn search_local(expected: Option<i64>, partition: &Partition) -> Result<Option<TimestampOffset>, LogError> {
+        let mut decompressor = decompressor(partition);
+        let search = |view: &LogView| match expected {
+            Some(timestamp) => view.offset_for_timestamp(timestamp, &mut decompressor),
+            None => view.max_timestamp_offset(&mut decompressor),
+        };
+        let found = partition.read_view(|log: &Log| log.view_since(expected), search)?;
 
         // A damaged range may hide a better match: one before the record found, or anywhere for the largest timestamp.
         let searched_to = found.filter(|_| expected.is_some()).map(|found| found.offset);
         partition.repair().check_intact(searched_to)?;
         Ok(found)
-    }
-
-    fn search(&mut self, expected: Option<i64>, view: &LogView) -> Result<Option<TimestampOffset>, LogError> {
-        match expected {
-            Some(timestamp) => view.offset_for_timestamp(timestamp, &mut self.decompressor),
-            None => view.max_timestamp_offset(&mut self.decompressor),
-        }
     }
 }
 

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use milena_io::File;
-use milena_records::{AnyBatch, Batch, BatchError, Decompressor, any_batches};
+use milena_records::{
+    AnyBatch, Batch, BatchError, CompressionError, Decompressor, RebuildError, RecordError, any_batches,
+};
 use milena_types::Offset;
 
 use crate::error::{IoContext, LogError, Result};
@@ -31,9 +33,19 @@ impl Source {
         LogError::Corrupt { path: self.path.clone(), position, reason: reason.to_string() }
     }
 
+    /// An error about the records of the batch at `position`. One that is too large for the node is not corrupt.
+    pub(crate) fn unreadable(&self, position: u64, reason: RecordError) -> LogError {
+        match reason {
+            RecordError::Compression(CompressionError::OutOfMemory { .. }) => {
+                LogError::BadRecord { path: self.path.clone(), position, reason }
+            }
+            _ => self.corrupt(position, reason),
+        }
+    }
+
     /// Fills `buf` with whole batches and advances past them. Returns their size; 0 at the end. The buffer grows only
-    /// for a batch that does not fit.
-    pub(crate) fn read(&mut self, buf: &mut Vec<u8>) -> Result<usize> {
+    /// for a batch that does not fit, up to `limit`.
+    pub(crate) fn read(&mut self, buf: &mut Vec<u8>, limit: usize) -> Result<usize> {
         if self.position >= self.end {
             return Ok(0);
         }
@@ -51,6 +63,9 @@ impl Source {
                     if needed as u64 > self.end - self.position {
                         let reason = format!("a batch of {needed} bytes goes beyond the end");
                         return Err(self.corrupt(self.position, reason));
+                    }
+                    if needed > limit {
+                        return Err(self.unreadable(self.position, CompressionError::OutOfMemory { limit }.into()));
                     }
                     buf.resize(needed, 0);
                 }
@@ -74,10 +89,14 @@ impl Source {
         converted: &'b mut Vec<u8>,
     ) -> Result<Batch<'b>> {
         entry.verify_crc().map_err(|error| self.corrupt(position, error))?;
+        decompressor.reserve(entry.size());
         let batch = match entry {
             AnyBatch::Batch(batch) => *batch,
             AnyBatch::Legacy(message) => {
-                *converted = message.to_batch(decompressor).map_err(|error| self.corrupt(position, error))?;
+                *converted = message.to_batch(decompressor).map_err(|error| match error {
+                    RebuildError::Records(reason) => self.unreadable(position, reason),
+                    RebuildError::Build(_) => self.corrupt(position, error),
+                })?;
                 Batch::parse(converted)?
             }
         };

@@ -313,7 +313,8 @@ fn a_log_start_inside_an_open_transaction_is_no_missing_marker() {
 #[test]
 fn one_append_fills_about_one_widest_gap() {
     let far_apart = [1, 2, 3].map(|n| batch(n * MAX_GAP, "a")).concat();
-    assert_eq!(batches::rewritten(&far_apart, Offset::ZERO, LeaderEpoch(EPOCH)).unwrap().1, MAX_GAP);
+    let partition = &Fixture::new(&[]).copier.assignment.partition;
+    assert_eq!(batches::rewritten(partition, &far_apart, Offset::ZERO, LeaderEpoch(EPOCH)).unwrap().1, MAX_GAP);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use milena_io::{BLOCK_BYTES, Rng};
 use milena_log::Group;
+use milena_memory::{Lease, Share};
 use milena_runtime::Env;
 
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +32,16 @@ impl Limits {
         max_file_bytes: 16 << 20,
         journal_bytes: 512 << 20,
     };
+
+    /// Takes the memory for a group. Once other directories have most of the share, groups shrink to one entry.
+    pub(super) fn lease_group(&mut self, share: &Share) -> Lease {
+        self.group_bytes = self.group_bytes.min(share.free() / 2).max(self.min_free_bytes() as usize);
+        self.group_bytes = self.group_bytes.next_multiple_of(BLOCK_BYTES);
+
+        let mut lease = share.empty();
+        lease.resize(self.group_bytes);
+        lease
+    }
 
     /// A simulation writes little, so it draws tiny limits. Otherwise it would reach none of them.
     pub(super) fn of(env: &Env) -> Self {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use milena_log::{Appended, ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
-use milena_replica::partition::{AppendBatch, AppendError, CommitTicket, Drain, Partition};
-use milena_replica::settings::PartitionSettings;
+use milena_replica::partition::{AppendBatch, AppendError, CommitTicket, Drain, Partition, decompression_share};
 
 use super::plan::{Plan, ProducePart};
 use super::records::{self, Accepted, Rejection, ValidationBudget, Validator};
@@ -72,6 +71,10 @@ pub(super) fn append(
             let (group, after) = rest.split_at_mut(len);
             append_group(group, parts, now_ms, validator, registry);
 
+            if budget == ValidationBudget::Long {
+                // The recompressed batches of a request would add up.
+                group.iter_mut().for_each(|batch| batch.accepted.rebuilt = None);
+            }
             if group.iter().any(|batch| parts[batch.part].is_pending()) {
                 break;
             }
@@ -121,7 +124,7 @@ fn append_group(
     registry: &mut RegistryView<'_>,
 ) {
     let Some(partition) = parts[group[0].part].partition.clone() else { return };
-    let good = check_records(group, &partition.settings(), parts, now_ms, validator, registry);
+    let good = check_records(group, &partition, parts, now_ms, validator, registry);
     if good.is_empty() {
         return;
     }
@@ -224,17 +227,20 @@ fn record_unwritten(part: &mut ProducePart, why: ProducerAppendError) {
 /// Validates the records of one partition's batches. Moves the accepted ones to the front, in order, and returns them.
 fn check_records<'g, 'f>(
     group: &'g mut [Due<'f>],
-    settings: &PartitionSettings,
+    partition: &Partition,
     parts: &mut [ProducePart],
     now_ms: i64,
     validator: &mut Validator,
     registry: &mut RegistryView<'_>,
 ) -> &'g mut [Due<'f>] {
+    let settings = partition.settings();
     let mut good = 0;
     for at in 0..group.len() {
         let part = &mut parts[group[at].part];
         let bytes = &mut *group[at].received;
-        let accepted = records::accept(bytes, &settings.records, now_ms, validator, registry);
+        let accepted = validator.within(decompression_share(partition), |validator| {
+            records::accept(bytes, &settings.records, now_ms, validator, registry)
+        });
 
         match accepted {
             // Reject it here, because the log would also fail the other requests' batches in the same append.

@@ -4,11 +4,12 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 
+use milena_memory::Share;
 use milena_protocol::ErrorCode;
 use milena_records::validate::{RecordShape, walk, walk_each};
 use milena_records::{
     Batch, BatchMut, Compression, CompressionError, Compressor, Decompressor, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
-    RebuildError, RebuildTarget, RecordError, TimestampType, rebuild,
+    RebuildError, RebuildTarget, RecordError, TimestampType, max_whole_bytes, rebuild,
 };
 
 use milena_replica::settings::{MAX_DECOMPRESSED_BYTES, RecordRules};
@@ -29,6 +30,7 @@ const GZIP_SLOWDOWN: u64 = 4;
 const NO_TIMESTAMP: i64 = -1;
 
 const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not stored";
+const OUT_OF_MEMORY: &str = "Uncompressed, the batch is larger than the broker's memory limit allows; send smaller batches, or raise that limit";
 const TIMESTAMPS_REJECTED: &str = "One or more records have been rejected due to invalid timestamp";
 
 /// How much work the validating thread may do.
@@ -48,6 +50,8 @@ pub(super) struct Validator {
     budget: ValidationBudget,
     /// Limit on decompressed bytes.
     max_bytes: u64,
+    /// The largest batch that the node can compact or recompress.
+    max_whole_bytes: usize,
     /// The decompressor's output count when the budget was reset.
     produced_before: u64,
     /// How many more record errors may be listed.
@@ -61,6 +65,7 @@ impl Validator {
             compressor: Compressor::new(),
             budget: ValidationBudget::Long,
             max_bytes: MAX_DECOMPRESSED_BYTES as u64,
+            max_whole_bytes: usize::MAX,
             produced_before: 0,
             listed_left: MAX_REJECTED_RECORDS,
         }
@@ -101,6 +106,24 @@ impl Validator {
             }
         };
         topic_limit.min(usize::try_from(left).unwrap_or(topic_limit))
+    }
+
+    /// Runs `work` on one batch of a node with this share. Only a worker may wait for it: a reactor's batches are small.
+    #[inline]
+    pub(super) fn within<R>(&mut self, share: &Share, work: impl FnOnce(&mut Self) -> R) -> R {
+        self.max_whole_bytes = max_whole_bytes(share);
+        if self.budget == ValidationBudget::Long {
+            self.decompressor.set_share(Some(share));
+        }
+
+        let result = work(self);
+        if self.budget == ValidationBudget::Long {
+            self.decompressor.set_share(None);
+            if self.decompressor.release() {
+                self.compressor = Compressor::new();
+            }
+        }
+        result
     }
 
     /// Runs `work` with this thread's validator.
@@ -159,12 +182,17 @@ impl Rejection {
     const fn of_batch(error: ErrorCode) -> Self {
         Self { error, message: None, records: Vec::new() }
     }
+
+    const fn out_of_memory() -> Self {
+        Self { error: ErrorCode::MESSAGE_TOO_LARGE, message: Some(OUT_OF_MEMORY), records: Vec::new() }
+    }
 }
 
 impl From<RecordError> for Rejection {
     fn from(error: RecordError) -> Self {
         Self::of_batch(match error {
             RecordError::Compression(CompressionError::LimitExceeded { .. }) => ErrorCode::MESSAGE_TOO_LARGE,
+            RecordError::Compression(CompressionError::OutOfMemory { .. }) => return Self::out_of_memory(),
             RecordError::UnknownCodec(_) => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
             _ => ErrorCode::INVALID_RECORD,
         })
@@ -245,6 +273,11 @@ fn check(
     } else {
         schemas::walk(batch, &rules.schemas, registry, validator.budget, decompressor, &mut validator.listed_left)?
     };
+
+    // The cleaner and a rebuild hold the whole batch.
+    if (rules.keyed || !as_it_is) && summary.records_size.max(batch.size() as u64) > validator.max_whole_bytes as u64 {
+        return Err(Rejection::out_of_memory());
+    }
 
     let is_compressed = batch.compression() != Some(Compression::None);
     if as_it_is && is_compressed && !summary.offsets_sequential {
@@ -382,6 +415,7 @@ fn rebuilt(
     validator: &mut Validator,
 ) -> Result<Vec<u8>, Rejection> {
     let mut out = Vec::with_capacity(batch.size());
+    validator.decompressor.reserve(batch.size());
     let checked = validator.decompressor.produced();
     let size = rebuild(batch, target, &mut validator.decompressor, &mut validator.compressor, &mut out)?;
     // These bytes were already charged during validation.

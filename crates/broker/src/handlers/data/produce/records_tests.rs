@@ -337,6 +337,26 @@ fn the_first_batch_is_limited_only_by_the_topic_config() {
 }
 
 #[test]
+fn a_batch_beyond_the_memory_budget_is_rejected_only_if_the_node_would_hold_it_whole() {
+    let budget = milena_memory::Budget::new(Some(128 << 20));
+    let share = budget.share(milena_memory::Use::Decompression);
+    let (zstd, none) = (Compression::Zstd, Compression::None);
+
+    for (codec, rules, is_accepted) in
+        [(zstd, rules(), true), (zstd, keyed(), false), (none, keyed(), false), (zstd, to(Compression::Lz4), false)]
+    {
+        let mut builder = BatchBuilder::new().compression(codec, 1);
+        builder.push(NOW, Some(b"key"), Some(&vec![0; max_whole_bytes(share)]), &[]);
+        let mut bytes = builder.build().unwrap();
+
+        let outcome = Validator::new()
+            .within(share, |validator| accept(&mut bytes, &rules, NOW, validator, &mut RegistryView::default()));
+        assert_eq!(outcome.err(), (!is_accepted).then(Rejection::out_of_memory), "{codec:?}");
+        assert_eq!(share.used(), 0);
+    }
+}
+
+#[test]
 fn the_record_errors_of_a_batch_are_bounded() {
     let records = vec![(None, NOW); MAX_REJECTED_RECORDS + 5];
     let (error, listed) = rejection(batch_of(Compression::Zstd, &records), &keyed());

@@ -39,7 +39,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use milena_api::{RequestError, Session};
-use milena_net::{Claim, Pipelining, Replies, Reply, spare};
+use milena_net::{Claim, Pipelining, Replies, Reply, copy_frame, spare};
 use milena_records::Batch;
 use milena_replica::partition::DelayedOperation;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -106,7 +106,7 @@ struct Job {
     plan: OwnedMutexGuard<Plan>,
     state: Arc<ProduceState>,
     catch_up: CatchUp,
-    _claim: Claim,
+    claim: Claim,
 }
 
 impl Job {
@@ -119,8 +119,8 @@ impl Job {
         state: &Arc<ProduceState>,
         replies: &mut Replies<'_>,
     ) -> Self {
-        let frames: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
-        let _claim = replies.claim(frames.iter().map(Vec::len).sum());
+        let frames: Vec<Vec<u8>> = frames.iter().map(|frame| copy_frame(frame)).collect();
+        let claim = replies.claim(frames.iter().map(Vec::len).sum());
 
         // The job holds the plan's lock for as long as it lives. The connection and the responses wait for that
         // lock.
@@ -134,7 +134,7 @@ impl Job {
         }
 
         let plan = plan.try_lock_owned().expect("no response is polled before the handler has returned");
-        Self { frames, plan, state: Arc::clone(state), catch_up: CatchUp::NotNeeded, _claim }
+        Self { frames, plan, state: Arc::clone(state), catch_up: CatchUp::NotNeeded, claim }
     }
 
     /// Whether the connection has closed, as all do at shutdown. Shutdown should not wait for appends that no client
@@ -144,6 +144,10 @@ impl Job {
     }
 
     async fn await_failover(mut self) {
+        if failover::needs_forwarding(&self.plan) {
+            // One batch at a time is copied for its leader.
+            self.claim.add(self.plan.parts.iter().map(|part| part.batch.len() as u64).max().unwrap_or(0));
+        }
         failover::forward(&self.frames, &mut self.plan, &self.state).await;
 
         let started = Instant::now();
