@@ -32,6 +32,10 @@ impl Access {
         }
     }
 
+    pub(crate) fn is_only_for_nodes(self) -> bool {
+        matches!(self, Self::Cluster(Operation::ClusterAction))
+    }
+
     /// Whether quotas leave an admitted request alone, so that they cannot stall the cluster itself.
     pub(crate) fn is_exempt_from_quotas(self) -> bool {
         matches!(self, Self::PreAuth | Self::Cluster(Operation::ClusterAction) | Self::ClusterActionOrAlter)

@@ -1,39 +1,71 @@
 //! Limits on the memory and the reactor time that building one response takes.
 
+use milena_memory::{Lease, Share};
+use milena_protocol::has_more_elements;
+
 use crate::error::RequestError;
+use crate::header::Header;
+use crate::session::Session;
 
-/// The approximate limit on a response's size in memory before encoding. A small request can ask for a large response,
-/// for example by repeating the same item.
-const MAX_RESPONSE_BYTES: usize = 256 << 20;
+/// A response of up to this size needs no lease, so that large ones cannot fail it.
+const UNLEASED_BYTES: usize = 64 << 10;
+/// What an element of a request takes at most once it is decoded, with its part of the response.
+const ELEMENT_BYTES: usize = 256;
 
-/// The remaining size budget of a response that is built from many parts.
-pub struct ResponseBudget {
-    left: usize,
-}
-
-impl Default for ResponseBudget {
-    fn default() -> Self {
-        Self::of(MAX_RESPONSE_BYTES)
+/// Refuses a request that would take more than the share of responses, as it is decoded and answered.
+pub(crate) fn check_request(header: &Header<'_>, body: &[u8], session: &Session) -> Result<(), RequestError> {
+    let Header { key, version, .. } = *header;
+    let limit = session.responses.as_ref().map_or(usize::MAX, |share| share.limit() / ELEMENT_BYTES);
+    if has_more_elements(key, version, body, limit) {
+        Err(RequestError::TooManyElements { key, limit })
+    } else {
+        Ok(())
     }
 }
 
+/// The approximate memory of a response that is built from many parts, before it is encoded. A small request can ask for
+/// a large response, for example by repeating the same item.
+pub struct ResponseBudget {
+    limit: usize,
+    used: usize,
+    share: Option<Share>,
+    lease: Option<Lease>,
+}
+
 impl ResponseBudget {
-    /// A budget of `bytes` bytes.
+    /// The limit on one response, however large the share is.
+    const MAX_BYTES: usize = 256 << 20;
+
+    /// The budget of a response to this client, which all responses of the node share.
+    pub fn new(session: &Session) -> Self {
+        let limit = session.responses.as_ref().map_or(usize::MAX, Share::limit).min(Self::MAX_BYTES);
+        Self { share: session.responses.clone(), ..Self::of(limit) }
+    }
+
+    /// A budget of `bytes` bytes for one response.
     pub fn of(bytes: usize) -> Self {
-        Self { left: bytes }
+        Self { limit: bytes, used: 0, share: None, lease: None }
     }
 
     /// Bytes that are left.
     pub fn left(&self) -> usize {
-        self.left
+        self.limit - self.used
     }
 
     /// Charges a part of `bytes` bytes to the budget.
     ///
     /// # Errors
-    /// [`RequestError::TooLong`] when the budget is exceeded.
+    /// [`RequestError::TooLong`] when the budget is exceeded, and [`RequestError::OutOfMemory`] while other responses
+    /// have the rest of the share.
     pub fn take(&mut self, bytes: usize) -> Result<(), RequestError> {
-        self.left = self.left.checked_sub(bytes).ok_or(RequestError::TooLong { limit: MAX_RESPONSE_BYTES })?;
+        if bytes > self.left() {
+            return Err(RequestError::TooLong { limit: self.limit });
+        }
+
+        self.used += bytes;
+        if let Some(share) = self.share.as_ref().filter(|_| self.used > UNLEASED_BYTES) {
+            self.lease.get_or_insert_with(|| share.empty()).try_resize(self.used)?;
+        }
         Ok(())
     }
 
@@ -70,6 +102,8 @@ impl YieldBudget {
 
 #[cfg(test)]
 mod tests {
+    use milena_memory::{Budget, Use};
+
     use std::task::{Context, Poll, Waker};
 
     use super::*;
@@ -84,5 +118,22 @@ mod tests {
         });
         let mut poll = || response.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!([poll(), poll(), poll()], [Poll::Pending, Poll::Pending, Poll::Ready(())]);
+    }
+
+    #[test]
+    fn large_responses_share_their_memory_and_fail_no_small_one() {
+        let share = Budget::new(Some(128 << 20)).share(Use::Responses).clone();
+        let mut session = Session::default();
+        session.responses = Some(share.clone());
+        let mut first = ResponseBudget::new(&session);
+        first.take(share.limit()).unwrap();
+
+        let take = |bytes| ResponseBudget::new(&session).take(bytes);
+        assert!(matches!(first.take(1), Err(RequestError::TooLong { .. })));
+        assert!(matches!(take(UNLEASED_BYTES + 1), Err(RequestError::OutOfMemory(_))));
+        assert!(take(UNLEASED_BYTES).is_ok());
+
+        drop(first);
+        assert!(take(share.limit()).is_ok());
     }
 }

@@ -16,6 +16,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use milena_memory::Share;
 use milena_protocol::Uuid;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -71,7 +72,7 @@ fn has_expired(at: u32, now: u32) -> bool {
 }
 
 /// The clients of one node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Clients {
     /// The time of the last [tick](Self::tick) in seconds, so that no request reads a clock.
     now: AtomicU32,
@@ -80,6 +81,11 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// An empty list that stays within `memory`.
+    pub(crate) fn new(memory: &Share) -> Self {
+        Self { now: AtomicU32::new(0), ledger: Ledger::new(memory).into(), failed_logins: Mutex::default() }
+    }
+
     /// Sets the time, and removes some closed rows that have expired or whose topic no longer `exists`.
     pub fn tick(&self, now: Duration, exists: impl Fn(Uuid) -> bool) {
         let now = now.as_secs() as u32;

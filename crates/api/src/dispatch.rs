@@ -18,6 +18,7 @@ use milena_security::NodeSecurity;
 use crate::access::Access;
 use crate::audit;
 use crate::authenticator::Authenticator;
+use crate::budget::check_request;
 use crate::cost::{Cost, MAX_INLINE_ITEMS, Pool, Pools};
 use crate::error::RequestError;
 use crate::handler::{Handler, frame};
@@ -304,7 +305,15 @@ impl Dispatch {
     fn move_call(&self, handler: &Arc<dyn Serve>, pool: Pool, call: &Call<'_>, replies: &mut Replies<'_>) {
         let handler = Arc::clone(handler);
         let request = OwnedRequest::new(call, replies);
-        let serve = Box::new(move |replies: &mut Replies<'_>| handler.serve_owned(request, replies));
+        // Nodes must be able to say everything that the cluster's size requires.
+        let is_of_node = self.find(call.header.key).is_some_and(|api| api.spec.access.is_only_for_nodes());
+        let serve = Box::new(move |replies: &mut Replies<'_>| {
+            if !is_of_node {
+                let call = request.call();
+                check_request(&call.header, call.body, call.session)?;
+            }
+            handler.serve_owned(request, replies)
+        });
         self.move_to(pool, call.session, serve, replies);
     }
 
@@ -322,6 +331,8 @@ impl Dispatch {
         let (mut frame, claim) = (copy_frame(frame), replies.claim(frame.len()));
         let serve = Box::new(move |replies: &mut Replies<'_>| {
             let _of_the_copy = claim;
+            let (header, body_at) = Header::parse(&frame)?;
+            check_request(&header, &frame[body_at..], &client)?;
             handler.serve_batch(&mut [&mut frame], &client, throttle_ms, replies)
         });
         self.move_to(Pool::Request, session, serve, replies);
@@ -497,7 +508,7 @@ mod tests {
     fn dispatch(overrides: &[&str]) -> Dispatch {
         let mut settings = milena_config::Settings::new();
         overrides.iter().for_each(|text| settings.override_flag(text).unwrap());
-        let policies = Policies::new(&milena_config::BrokerConfig::load(&settings).unwrap(), None);
+        let policies = Policies::new(&Env::real(), &milena_config::BrokerConfig::load(&settings).unwrap(), None);
         let route = |key, access| {
             let handler = Handler::Later(|_, ()| Box::pin(async { Ok(Outgoing::new()) }));
             Api::new(key, 1..=1, ListenerKind::Broker, access, Cost::Size, handler).route()

@@ -28,6 +28,17 @@ pub enum RequestError {
         /// The limit, in bytes.
         limit: usize,
     },
+    /// Other responses have the memory that this one needs.
+    #[error(transparent)]
+    OutOfMemory(#[from] milena_memory::Exhausted),
+    /// The request names too many topics, partitions or other items.
+    #[error("a {key} request has more than the {limit} items that the node's memory limit allows")]
+    TooManyElements {
+        /// Its API.
+        key: ApiKey,
+        /// The limit.
+        limit: usize,
+    },
     /// A Produce request with acks=0 failed. Closing the connection is the only way to report it.
     #[error("a produce request with acks=0 failed: {0}")]
     SilentFailure(&'static str),

@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use milena_acl::{Authorizer, Caller};
 use milena_audit::{Actor, AuditLog, Via};
 use milena_config::BrokerConfig;
+use milena_memory::{Share, Use};
 use milena_metadata::Image;
 use milena_metrics::{Collector, Exposition};
 use milena_net::Peer;
+use milena_runtime::Env;
 
 use crate::clients::Clients;
 use crate::metrics::RequestMetrics;
@@ -23,6 +25,7 @@ pub struct Policies {
     has_warned: AtomicBool,
     early_listeners: Vec<String>,
     pub(crate) quotas: Quotas,
+    responses: Share,
     /// The requests of all listeners.
     pub requests: RequestMetrics,
     /// Who writes and reads which topic.
@@ -41,7 +44,7 @@ impl Collector for Policies {
 
 impl Policies {
     /// Policies that wait for their first metadata.
-    pub fn new(config: &BrokerConfig, audit: Option<Arc<AuditLog>>) -> Arc<Self> {
+    pub fn new(env: &Env, config: &BrokerConfig, audit: Option<Arc<AuditLog>>) -> Arc<Self> {
         let super_users = config.super_users().map(str::to_owned).collect();
         Arc::new(Self {
             authorizer: config
@@ -52,7 +55,8 @@ impl Policies {
             early_listeners: config.early_start_listeners().to_vec(),
             quotas: Quotas::new(config),
             requests: RequestMetrics::default(),
-            clients: Arc::default(),
+            responses: env.memory(Use::Responses).clone(),
+            clients: Arc::new(Clients::new(env.memory(Use::ClientList))),
             audit,
         })
     }
@@ -71,7 +75,7 @@ impl Policies {
 
     /// The session of a client.
     pub fn session(&self, peer: Peer, principal: Option<Principal>) -> Session {
-        Session::new(peer, principal, self.authorizer.clone()).listed_in(&self.clients)
+        Session::new(peer, principal, self.authorizer.clone()).of_node(&self.clients, &self.responses)
     }
 
     /// A new connection as the audit log knows it.

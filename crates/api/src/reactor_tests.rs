@@ -64,7 +64,8 @@ fn start() -> (Env, Server) {
         })
     });
     let routes = vec![Api::per_resource(ApiKey::LIST_GROUPS, 0..=0, ListenerKind::Broker, Cost::Size, blocks).route()];
-    let policies = Policies::new(&milena_config::BrokerConfig::load(&milena_config::Settings::new()).unwrap(), None);
+    let policies =
+        Policies::new(&Env::real(), &milena_config::BrokerConfig::load(&milena_config::Settings::new()).unwrap(), None);
     let pools = Pools::new(&env);
     let dispatch = Dispatch::new(ListenerKind::Broker, routes, &(), policies, false, pools, env.fatal().clone());
 

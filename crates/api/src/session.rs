@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use milena_acl::{Authorizer, Caller, Identity};
 use milena_audit::Actor;
+use milena_memory::Share;
 use milena_net::Peer;
 
 use crate::clients::{self, Clients, Connection, Recorder, cut};
@@ -37,6 +38,8 @@ pub struct Session {
     authorizer: Option<Arc<Authorizer>>,
     /// `None` within this process.
     pub(crate) clients: Option<Arc<Clients>>,
+    /// The memory for responses. `None` within this process.
+    pub(crate) responses: Option<Share>,
     /// Set by the first write or read, so that a tool that only reads metadata is not listed.
     listing: OnceLock<Option<Connection>>,
 }
@@ -69,12 +72,13 @@ impl Session {
             actor: None,
             authorizer,
             clients: None,
+            responses: None,
             listing: OnceLock::new(),
         }
     }
 
-    pub(crate) fn listed_in(self, clients: &Arc<Clients>) -> Self {
-        Self { clients: Some(Arc::clone(clients)), ..self }
+    pub(crate) fn of_node(self, clients: &Arc<Clients>, responses: &Share) -> Self {
+        Self { clients: Some(Arc::clone(clients)), responses: Some(responses.clone()), ..self }
     }
 
     /// Counts a request that writes or reads. It holds a lock of this session.
@@ -122,6 +126,7 @@ impl Session {
             software: self.software.clone(),
             client_id: self.client_id.clone(),
             clients: self.clients.clone(),
+            responses: self.responses.clone(),
             ..session.audited(self.actor.as_deref())
         })
     }

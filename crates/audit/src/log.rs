@@ -8,6 +8,7 @@ use std::{fmt, io, thread};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use milena_config::BrokerConfig;
+use milena_memory::Share;
 use milena_metadata::Image;
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_security::sasl::TokenSecret;
@@ -172,7 +173,7 @@ impl AuditWriter {
     ///
     /// # Errors
     /// [`AuditError`].
-    pub fn start(config: &BrokerConfig) -> Result<Option<Self>, AuditError> {
+    pub fn start(config: &BrokerConfig, memory: &Share) -> Result<Option<Self>, AuditError> {
         let target = config.milena_audit_log().unwrap_or_default();
         match &*target.to_ascii_lowercase() {
             "" | "off" | "false" => return Ok(None),
@@ -187,7 +188,7 @@ impl AuditWriter {
         let log = Arc::new(AuditLog {
             node: config.node_id(),
             proxies: config.milena_audit_trusted_proxies().iter().map(block).collect::<Result<_, _>>()?,
-            queue: Mutex::default(),
+            queue: Queue::new(memory).into(),
             queued: Condvar::new(),
             image: Mutex::default(),
             token_secret: TokenSecret::new(config.delegation_token_secret_key()),
@@ -225,7 +226,8 @@ mod tests {
         let mut settings = milena_config::Settings::new();
         settings.override_flag("milena.audit.log=stdout").unwrap();
         settings.override_flag(&format!("milena.audit.trusted.proxies={proxies}")).unwrap();
-        AuditWriter::start(&BrokerConfig::load(&settings).unwrap())
+        let budget = milena_memory::Budget::default();
+        AuditWriter::start(&BrokerConfig::load(&settings).unwrap(), budget.share(milena_memory::Use::Audit))
     }
 
     #[test]

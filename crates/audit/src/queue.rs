@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use milena_memory::Share;
+
 use crate::event::{Event, Outcome};
 
-const MAX_BYTES: usize = 64 << 20;
 const WINDOW: Duration = Duration::from_secs(60);
 /// Lines of one rate-limited kind in a window.
 const MAX_LINES: u32 = 300;
@@ -41,8 +42,8 @@ impl Kind {
     }
 
     /// The size of the queue from which a line is omitted. A client without rights can cause all kinds but the first.
-    fn max_queued_bytes(self) -> usize {
-        if self == Self::Change { MAX_BYTES } else { MAX_BYTES / 8 }
+    fn max_queued_bytes(self, limit: usize) -> usize {
+        if self == Self::Change { limit } else { limit / 8 }
     }
 }
 
@@ -58,16 +59,21 @@ pub(crate) struct Queue {
     lines: VecDeque<Box<str>>,
     windows: BTreeMap<Kind, Window>,
     pub bytes: usize,
+    max_bytes: usize,
     /// The lines that were left out since the start, by kind.
     pub omitted: [u64; Kind::NAMES.len()],
     pub is_closed: bool,
 }
 
 impl Queue {
+    pub(crate) fn new(memory: &Share) -> Self {
+        Self { max_bytes: memory.limit(), ..Self::default() }
+    }
+
     /// Whether a line may be pushed. If not, it is counted. `client` is a hash of the client's identity.
     pub(crate) fn admit(&mut self, kind: Kind, client: u64, now: Instant) -> bool {
-        let is_admitted =
-            self.bytes < kind.max_queued_bytes() && (!kind.is_rate_limited() || self.charge(kind, client, now));
+        let is_admitted = self.bytes < kind.max_queued_bytes(self.max_bytes)
+            && (!kind.is_rate_limited() || self.charge(kind, client, now));
         self.omitted[kind as usize] += u64::from(!is_admitted);
         is_admitted
     }
@@ -98,11 +104,13 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use milena_memory::{Budget, Use};
+
     use super::*;
 
     #[test]
     fn a_flood_is_counted_in_bounded_memory_and_hides_no_other_kind() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(Budget::default().share(Use::Audit));
         let now = Instant::now();
         assert_eq!((0..1000).filter(|_| queue.admit(Kind::Login, 0, now)).count(), 30);
         assert_eq!((0..1000).filter(|client| queue.admit(Kind::Login, *client, now)).count(), 270);
@@ -115,7 +123,7 @@ mod tests {
 
     #[test]
     fn most_of_the_queue_is_reserved_for_changes() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(Budget::default().share(Use::Audit));
         for (kind, mebibytes) in [(Kind::UnknownChange, 8), (Kind::Login, 8), (Kind::Change, 64)] {
             while queue.admit(kind, 0, Instant::now()) {
                 queue.push("x".repeat(1 << 20));

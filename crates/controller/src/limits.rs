@@ -18,6 +18,10 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The approximate size of one partition's result without the topic name, bytes.
 const PARTITION_RESULT_BYTES: usize = 128;
 
+/// A name that is longer than a topic's may be repeated up to this size.
+const MAX_EXCESS_BYTES: usize = 1 << 20;
+const MAX_TOPIC_NAME_BYTES: usize = 249;
+
 /// Limit on the topics or other resources that a request lists. Raft waits while they are checked, even if none of them
 /// yields a record.
 const MAX_RESOURCES: usize = 100_000;
@@ -93,11 +97,17 @@ pub(crate) fn has_too_many_entries(request: &Request) -> Result<bool, RequestErr
 /// Takes each topic's name and number of requested partitions. Every partition's result may repeat the name.
 ///
 /// # Errors
-/// When the response could exceed [`MAX_RESPONSE_BYTES`].
+/// When the response could exceed [`MAX_RESPONSE_BYTES`], or is out of proportion to the number of partitions, which the
+/// node's memory limit bounds.
 pub(crate) fn check_response_size<'a>(topics: impl Iterator<Item = (&'a str, usize)>) -> Result<(), EncodeError> {
-    let sizes = topics.map(|(name, partitions)| partitions.saturating_mul(name.len() + PARTITION_RESULT_BYTES));
-    let len = sizes.fold(0, usize::saturating_add);
-    if len <= MAX_RESPONSE_BYTES { Ok(()) } else { Err(EncodeError::TooLong { what: "response", len }) }
+    let (mut len, mut excess) = (0usize, 0usize);
+    for (name, partitions) in topics {
+        len = len.saturating_add(partitions.saturating_mul(name.len() + PARTITION_RESULT_BYTES));
+        excess = excess.saturating_add(partitions.saturating_mul(name.len().saturating_sub(MAX_TOPIC_NAME_BYTES)));
+    }
+
+    let fits = len <= MAX_RESPONSE_BYTES && excess <= MAX_EXCESS_BYTES;
+    if fits { Ok(()) } else { Err(EncodeError::TooLong { what: "response", len }) }
 }
 
 /// # Errors

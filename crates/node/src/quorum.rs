@@ -88,7 +88,7 @@ impl Quorum {
         let is_alone = log.is_only_voter() && !is_listening;
         let name = if config.is_controller() { "controller" } else { "raft" };
         let security = SecurityUpdater::start(env, &config, &log)?;
-        let policies = env.metrics().register(Policies::new(&config, audit));
+        let policies = env.metrics().register(Policies::new(env, &config, audit));
         let metrics = QuorumMetrics::new(env, config.is_controller());
         let traffic = Traffic::new(env);
         let network = Network::new(env, &config, &cluster_id, Arc::clone(&traffic));

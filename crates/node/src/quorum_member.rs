@@ -7,6 +7,7 @@ use std::time::Duration;
 use milena_audit::AuditWriter;
 use milena_config::BrokerConfig;
 use milena_io::Rng;
+use milena_memory::Use;
 use milena_metadata::Update;
 use milena_net::Server;
 use milena_protocol::Uuid;
@@ -44,7 +45,7 @@ impl QuorumMember {
         cluster_id: &str,
         listener: Option<ControllerListener>,
     ) -> Result<(Self, mpsc::Receiver<Update>), NodeError> {
-        let writer = AuditWriter::start(config)?;
+        let writer = AuditWriter::start(config, env.memory(Use::Audit))?;
         let audit = writer.as_ref().map(|writer| Arc::clone(&writer.log));
         let incarnation_id = Uuid::random(|bytes| env.rng().fill(bytes));
         let (quorum, updates) =

@@ -48,7 +48,7 @@ pub use message::Message;
 pub use metadata_record::{MetadataRecord, RemoteLogRecord};
 pub use reader::Reader;
 pub use records::Records;
-pub use request::Request;
+pub use request::{Request, has_more_elements};
 pub use structs::Structs;
 pub use uuid::{ParseUuidError, Uuid};
 pub use writer::{Gap, Mark, Writer};

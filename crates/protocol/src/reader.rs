@@ -25,6 +25,7 @@ pub struct Reader<'a> {
     rest: &'a [u8],
     elements_left: usize,
     array_bytes: usize,
+    primitives: usize,
 }
 
 macro_rules! numbers {
@@ -41,7 +42,14 @@ impl<'a> Reader<'a> {
     /// Creates a reader at the start of `bytes`.
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, elements_left: MAX_ELEMENTS, array_bytes: 0 }
+        Self { rest: bytes, elements_left: MAX_ELEMENTS, array_bytes: 0, primitives: 0 }
+    }
+
+    /// Whether `decode` finds more than `limit` elements in the arrays of `bytes`. It stops at about that many.
+    pub(crate) fn exceeds(bytes: &'a [u8], limit: usize, decode: impl FnOnce(&mut Self) -> Result<()>) -> bool {
+        let mut reader = Self { elements_left: limit, ..Self::new(bytes) };
+        matches!(decode(&mut reader), Err(DecodeError::TooManyElements { .. }))
+            || reader.primitives > reader.elements_left
     }
 
     /// Number of unread bytes.
@@ -238,6 +246,7 @@ impl<'a> Reader<'a> {
             Some(count) => {
                 let bytes = self.take(count * T::SIZE)?;
                 self.array_bytes += count * size_of::<T>();
+                self.primitives += count;
                 Ok(Some(Cow::Owned(bytes.chunks_exact(T::SIZE).map(T::read).collect())))
             }
         }

@@ -3,6 +3,7 @@
 use crate::api::ApiKey;
 use crate::error::EncodeError;
 use crate::message::Message;
+use crate::reader::Reader;
 use crate::writer::Writer;
 use crate::{framing, messages};
 
@@ -28,7 +29,18 @@ pub trait Request {
 }
 
 macro_rules! requests {
-    ($($request:ident $($lt:lifetime)? $response:ident $($rt:lifetime)?;)*) => {$(
+    ($($request:ident $($lt:lifetime)? $response:ident $($rt:lifetime)?;)*) => {
+        /// Whether the arrays in the body of a request have more than `limit` elements together. Each takes many times its
+        /// encoded size once it is decoded and answered. Other defects are left to whoever decodes the request.
+        pub fn has_more_elements(key: ApiKey, version: i16, body: &[u8], limit: usize) -> bool {
+            // An element takes at least a byte.
+            body.len() > limit && Reader::exceeds(body, limit, |reader| match Some(key.0) {
+                $(messages::$request::API_KEY => messages::$request::decode(reader, version).map(drop),)*
+                _ => Ok(()),
+            })
+        }
+
+        $(
         impl Request for messages::$request $(<$lt>)? {
             const KEY: ApiKey = ApiKey(messages::$request::API_KEY.expect("every request has a key"));
 
@@ -45,7 +57,27 @@ macro_rules! requests {
                 framing::encode_request(w, correlation_id, client_id, version, self)
             }
         }
-    )*};
+        )*
+    };
 }
 
 include!(concat!(env!("OUT_DIR"), "/request.rs"));
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
+
+    #[test]
+    fn structs_and_numbers_count_together() {
+        let topic = TopicPartitions { topic: "t".into(), partitions: vec![0; 4].into() };
+        let request = ElectLeadersRequest { topic_partitions: Some(vec![topic; 3]), ..Default::default() };
+        let mut body = Writer::new();
+        request.encode(&mut body, 2).unwrap();
+        let body = body.into_bytes();
+
+        let exceeds = [2, 14, 15].map(|limit| has_more_elements(ApiKey::ELECT_LEADERS, 2, &body, limit));
+
+        assert_eq!(exceeds, [true, true, false]);
+    }
+}

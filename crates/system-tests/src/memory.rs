@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use milena_testkit::batch::{Batch, Record};
+use milena_testkit::batch::{Batch, Codec, Record};
 use milena_testkit::client::{Event, RawClient};
 use milena_testkit::objects::{ObjectServer, S3_KEY, S3_SECRET};
 use milena_testkit::requests::{Produce, create_topic};
@@ -17,6 +17,7 @@ use milena_testkit::server::{Options, Server};
 use milena_testkit::tool::Tool;
 use milena_testkit::wait::poll;
 use milena_testkit::{ready, system, wire};
+use serde_json::json;
 
 use crate::storage::binary;
 use crate::tiered::stores;
@@ -43,6 +44,9 @@ pub(crate) fn tests() -> Vec<Test> {
     vec![
         Test::new("memory/loads", Part::Clusters, &[Tool::Minio], survives_all_loads_at_once),
         Test::new("memory/large-requests", Part::Clusters, &[], serves_or_rejects_large_requests),
+        Test::new("memory/largest-requests", Part::Clusters, &[], serves_larger_requests_if_the_setting_asks),
+        Test::new("memory/large-batches", Part::Clusters, &[], survives_a_batch_that_it_cannot_hold),
+        Test::new("memory/wide-requests", Part::Clusters, &[], refuses_requests_that_multiply),
         Test::new("memory/budget", Part::Clusters, &[], reports_its_budget),
     ]
 }
@@ -127,28 +131,80 @@ fn await_compaction(server: &Server) -> Result<()> {
 }
 
 fn serves_or_rejects_large_requests(options: &Options) -> Result<()> {
-    with_limited_node(options.clone(), |server| {
-        create_topic(&mut server.client()?, "large", 1, &[("max.message.bytes", "104857600")])?;
-        ready::leader(&mut server.client()?, "large", [0])?;
+    with_limited_node(options.clone(), |server| check_large_requests(server, 15 * MIB, 15 * MIB, 17 * MIB))
+}
 
-        // Each is larger than the whole request memory.
-        let large = request("large", 0, 24 * MIB)?;
-        let addr = server.addr();
-        thread::scope(|scope| {
-            let senders = [(); 4].map(|()| scope.spawn(|| produce(&mut connect(addr)?, &large)));
-            expect_all(senders.map(joined).into())
-        })?;
+fn serves_larger_requests_if_the_setting_asks(options: &Options) -> Result<()> {
+    let options = options.clone().set("socket.request.max.bytes", "50331648");
+    with_limited_node(options, |server| check_large_requests(server, 24 * MIB, 47 * MIB, 65 * MIB))
+}
 
-        // The largest one fits only if the memory of the others was returned.
-        let mut client = connect(addr)?;
-        let largest = request("large", 0, 47 * MIB)?;
-        (0..3).try_for_each(|_| produce(&mut client, &largest))?;
+fn check_large_requests(server: &Server, large: usize, largest: usize, too_large: usize) -> Result<()> {
+    create_topic(&mut server.client()?, "large", 1, &[("max.message.bytes", "104857600")])?;
+    ready::leader(&mut server.client()?, "large", [0])?;
 
-        client.send_bytes(&(65u32 << 20).to_be_bytes())?;
-        let event = client.next_event(client.timeout)?;
-        ensure!(matches!(event, Event::Closed), "a request that cannot fit was not rejected: {event:?}");
-        Ok(())
+    // Each is larger than the whole request memory.
+    let large = request("large", 0, large)?;
+    let addr = server.addr();
+    thread::scope(|scope| {
+        let senders = [(); 4].map(|()| scope.spawn(|| produce(&mut connect(addr)?, &large)));
+        expect_all(senders.map(joined).into())
+    })?;
+
+    // The largest one fits only if the memory of the others was returned.
+    let mut client = connect(addr)?;
+    let largest = request("large", 0, largest)?;
+    (0..3).try_for_each(|_| produce(&mut client, &largest))?;
+
+    expect_closed(&mut client, &u32::try_from(too_large)?.to_be_bytes())
+}
+
+/// A topic that is not compacted takes a batch that decompresses to more than the limit.
+fn survives_a_batch_that_it_cannot_hold(options: &Options) -> Result<()> {
+    const RECORDS: i64 = 150;
+    with_limited_node(options.clone().set("log.cleaner.backoff.ms", "250"), |server| {
+        let client = &mut server.client()?;
+        create_topic(client, "bulk", 1, &[("segment.ms", "60000"), ("min.cleanable.dirty.ratio", "0")])?;
+        ready::leader(client, "bulk", [0])?;
+
+        let start_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 600_000;
+        let value = "x".repeat(MIB);
+        let records = (0..RECORDS).map(|at| Record::text(at, at, &at.to_string(), &value)).collect();
+        let bulk = Batch::new(start_ms, records).with(Codec::Zstd).build();
+        let bulk = wire::framed(&wire::request("Produce", 12, 1, None, &Produce::new("bulk", 0, &bulk).body())?);
+        produce(&mut connect(server.addr())?, &bulk)?;
+
+        let topic = Topic::open(server.addr(), "bulk")?;
+        let found = topic.offset(start_ms + RECORDS - 1)?;
+        ensure!(found == RECORDS - 1, "the search by time has found offset {found}");
+
+        // The later record begins a segment, so that the cleaner reaches the batch.
+        produce(&mut connect(server.addr())?, &request("bulk", 0, 1)?)?;
+        topic.configure(&[("cleanup.policy", "compact")])?;
+        await_log(server, "the node's memory limit allows")
     })
+}
+
+/// Each request has a few MiB, and would take far more than the limit to decode or to answer.
+fn refuses_requests_that_multiply(options: &Options) -> Result<()> {
+    with_limited_node(options.clone(), |server| {
+        let topics = Vec::from_iter((0..900_000).map(|number| json!({"name": format!("{number:x}")})));
+        let metadata = json!({"topics": topics, "allowAutoTopicCreation": false});
+        let resources = vec![json!({"resourceType": 4, "resourceName": "1", "configurationKeys": null}); 3_000];
+
+        for (api, version, body) in [("Metadata", 9, metadata), ("DescribeConfigs", 4, json!({"resources": resources}))]
+        {
+            expect_closed(&mut connect(server.addr())?, &wire::framed(&wire::request(api, version, 1, None, &body)?))?;
+        }
+        await_log(server, "items that the node's memory limit allows")
+    })
+}
+
+fn expect_closed(client: &mut RawClient, request: &[u8]) -> Result<()> {
+    client.send_bytes(request)?;
+    let event = client.next_event(client.timeout)?;
+    ensure!(matches!(event, Event::Closed), "a request that cannot fit was not rejected");
+    Ok(())
 }
 
 fn reports_its_budget(options: &Options) -> Result<()> {

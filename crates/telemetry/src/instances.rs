@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milena_memory::Share;
 use milena_metrics::Exposition;
 use milena_protocol::messages::PushTelemetryRequest;
 use milena_protocol::{ErrorCode, Uuid};
@@ -13,8 +14,8 @@ use super::subscriptions::Subscription;
 
 /// Beyond this, the instance that would expire next is dropped.
 const MAX_INSTANCES: usize = 16_384;
-/// Limit on the memory for the samples of all instances.
-const MAX_BYTES: usize = 32 << 20;
+/// An instance without its samples, with its places in both trees.
+const INSTANCE_BYTES: usize = 256;
 /// Limit on the memory for the samples of one instance.
 const MAX_INSTANCE_BYTES: usize = 512 << 10;
 /// An instance expires after three intervals without a request, and after this time at the earliest.
@@ -81,14 +82,23 @@ pub(crate) struct Instances {
     by_id: BTreeMap<Uuid, Instance>,
     by_expiry: BTreeSet<(Duration, Uuid)>,
     bytes: usize,
+    /// Limit on the memory for the samples of all instances.
+    max_bytes: usize,
+    max_instances: usize,
 }
 
 impl Instances {
+    /// The instances take up to half of `memory`, and their samples the rest.
+    pub(crate) fn new(memory: &Share) -> Self {
+        let max_instances = MAX_INSTANCES.min(memory.limit() / 2 / INSTANCE_BYTES);
+        Self { max_bytes: memory.limit() - max_instances * INSTANCE_BYTES, max_instances, ..Self::default() }
+    }
+
     /// Extends the life of an instance. It starts anew if it is unknown or its subscription has changed.
     pub(crate) fn touch(&mut self, id: Uuid, subscription: &Subscription, now: Duration) -> &mut Schedule {
         let mut instance =
             self.remove(id).filter(|it| it.schedule.subscription_id == subscription.id).unwrap_or_default();
-        self.expire(now, MAX_INSTANCES - 1);
+        self.expire(now, self.max_instances - 1);
         instance.schedule.subscription_id = subscription.id;
         instance.expires = now + MIN_LIFETIME.max(3 * subscription.interval());
         self.by_expiry.insert((instance.expires, id));
@@ -99,7 +109,7 @@ impl Instances {
     /// The memory that the next samples of an instance may take.
     pub(crate) fn budget(&self, id: Uuid) -> usize {
         let replaced = self.by_id.get(&id).map_or(0, |instance| instance.pushed.bytes);
-        MAX_INSTANCE_BYTES.min((MAX_BYTES + replaced).saturating_sub(self.bytes))
+        MAX_INSTANCE_BYTES.min((self.max_bytes + replaced).saturating_sub(self.bytes))
     }
 
     pub(crate) fn store(&mut self, id: Uuid, pushed: Pushed) {
@@ -110,7 +120,7 @@ impl Instances {
     }
 
     pub(crate) fn collect(&mut self, now: Duration, out: &mut Exposition) {
-        self.expire(now, MAX_INSTANCES);
+        self.expire(now, self.max_instances);
         out.gauge("kafka_server_client_metrics_instance_count", "Clients that use telemetry.").value(self.by_id.len());
         self.by_id.values().for_each(|instance| instance.pushed.collect(out));
     }
@@ -133,17 +143,19 @@ impl Instances {
 
 #[cfg(test)]
 mod tests {
+    use milena_memory::{Budget, Use};
+
     use super::*;
 
     #[test]
     fn instances_and_their_samples_are_bounded_and_expire() {
-        let mut instances = Instances::default();
+        let mut instances = Instances::new(Budget::default().share(Use::ClientMetrics));
         let subscription = Subscription { id: 1, interval_ms: 100, prefixes: BTreeSet::new() };
         for id in (0..MAX_INSTANCES as u128 + 9).map(|number| Uuid::from_bytes(number.to_be_bytes())) {
             instances.touch(id, &subscription, Duration::ZERO);
             instances.store(id, Pushed { bytes: instances.budget(id), ..Pushed::default() });
         }
-        assert_eq!((instances.by_id.len(), instances.bytes), (MAX_INSTANCES, MAX_BYTES));
+        assert_eq!((instances.by_id.len(), instances.bytes), (MAX_INSTANCES, 32 << 20));
         instances.expire(MIN_LIFETIME, MAX_INSTANCES);
         assert_eq!((instances.by_id.len(), instances.by_expiry.len(), instances.bytes), (0, 0, 0));
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use milena_api::Call;
 use milena_config::BrokerConfig;
 use milena_io::Rng;
+use milena_memory::Use;
 use milena_metrics::{Collector, Counter, Exposition, Labels};
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::{GetTelemetrySubscriptionsResponse, PushTelemetryRequest};
@@ -47,7 +48,9 @@ impl Telemetry {
     /// Registers it as a collector of metrics.
     pub fn new(env: &Env, metadata: Arc<MetadataCache>) -> Arc<Self> {
         let max_bytes = metadata.config().telemetry_max_bytes();
-        let (thread, (subscriptions, instances, dropped)) = (env.pool("telemetry", 1), Default::default());
+        let thread = env.pool("telemetry", 1);
+        let instances = Instances::new(env.memory(Use::ClientMetrics)).into();
+        let (subscriptions, dropped) = Default::default();
         let telemetry = Self { thread, env: env.clone(), metadata, max_bytes, subscriptions, instances, dropped };
         env.metrics().register(Arc::new(telemetry))
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use milena_memory::Share;
+
 use super::{Identity, Key, Table, Usage, Use, has_expired};
 
-/// Limit on the memory of all rows.
-pub(super) const MAX_BYTES: usize = 16 << 20;
 /// A row with its places in two half-empty trees, or in a vector that has just doubled.
 const ROW_BYTES: usize = 320;
 /// A connection's table and identity, without their texts.
@@ -27,6 +27,8 @@ pub(super) struct Ledger {
     /// Where the next sweep continues in `order`.
     swept_to: u64,
     bytes: usize,
+    /// Limit on the memory of all rows.
+    max_bytes: usize,
     /// The part of `bytes` that the closed rows take.
     closed_bytes: usize,
     pub(super) dropped: Dropped,
@@ -55,6 +57,10 @@ impl Dropped {
 }
 
 impl Ledger {
+    pub(super) fn new(memory: &Share) -> Self {
+        Self { max_bytes: memory.limit(), ..Self::default() }
+    }
+
     /// Takes the memory for another row of `table`, and lists the table if it has no `number` yet.
     pub(super) fn admit_row(&mut self, table: &Arc<Table>, number: &mut Option<u64>) -> bool {
         let bytes = ROW_BYTES + if number.is_none() { size_of_identity(&table.identity) } else { 0 };
@@ -114,11 +120,11 @@ impl Ledger {
 
     /// Drops the oldest closed rows until `bytes` fit, unless that cannot suffice.
     fn reserve(&mut self, bytes: usize) -> bool {
-        if self.bytes - self.closed_bytes + bytes > MAX_BYTES {
+        if self.bytes - self.closed_bytes + bytes > self.max_bytes {
             return false;
         }
 
-        while self.bytes + bytes > MAX_BYTES {
+        while self.bytes + bytes > self.max_bytes {
             let (_, oldest) = self.order.pop_first().expect("closed rows take the other bytes");
             self.remove(&oldest);
             self.dropped.add();

@@ -4,6 +4,10 @@ use super::*;
 
 const DAY: Duration = RETENTION;
 
+fn no_clients() -> Clients {
+    Clients::new(milena_memory::Budget::default().share(milena_memory::Use::ClientList))
+}
+
 fn identity(user: &str, client_id: &str) -> Identity {
     Identity {
         user: user.into(),
@@ -38,7 +42,7 @@ fn bytes(clients: &Clients) -> Vec<u64> {
 
 #[test]
 fn connections_are_added_up_and_stay_for_a_day_unless_their_topic_is_deleted() {
-    let clients = Arc::<Clients>::default();
+    let clients = Arc::new(no_clients());
     let [open, closed] = ["a", "a"].map(|id| connect(&clients, id));
     assert!(read(&open, 0) && read(&closed, 0) && read(&closed, 1) && read(&closed, 2));
     drop(closed);
@@ -53,7 +57,7 @@ fn connections_are_added_up_and_stay_for_a_day_unless_their_topic_is_deleted() {
 
 #[test]
 fn a_new_leader_is_no_error_and_an_error_is_forgotten_after_a_day() {
-    let clients = Arc::<Clients>::default();
+    let clients = Arc::new(no_clients());
     let connection = connect(&clients, "a");
     for error in [ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH] {
         connection.recorder().row(topic(0), 1).unwrap().fail(error);
@@ -68,7 +72,7 @@ fn a_new_leader_is_no_error_and_an_error_is_forgotten_after_a_day() {
 
 #[test]
 fn many_short_connections_drop_the_oldest_rows_and_no_open_one() {
-    let clients = Arc::<Clients>::default();
+    let clients = Arc::new(no_clients());
     let open = connect(&clients, "open");
     read(&open, 0);
     for number in 0..50_000 {
@@ -77,7 +81,7 @@ fn many_short_connections_drop_the_oldest_rows_and_no_open_one() {
 
     let rows = clients.rows(|_| true);
     assert_eq!(rows.len() as u64 + clients.dropped_rows(), 50_001);
-    assert!((10_000..ledger::MAX_BYTES / 900).contains(&rows.len()), "{} rows", rows.len());
+    assert!((10_000..milena_memory::Use::ClientList.bytes(None) / 900).contains(&rows.len()), "{} rows", rows.len());
     let has = |id: &str| rows.keys().any(|(_, identity)| *identity.client_id == *id);
     assert!(has("open") && has(&format!("{:0256}", 49_999)) && !has(&format!("{:0256}", 0)));
 
@@ -89,7 +93,7 @@ fn many_short_connections_drop_the_oldest_rows_and_no_open_one() {
 
 #[test]
 fn open_rows_beyond_the_limits_are_dropped_and_counted() {
-    let clients = Arc::<Clients>::default();
+    let clients = Arc::new(no_clients());
     let wide = connect(&clients, "wide");
     let listed = (0..3000).filter(|number| read(&wide, *number)).count();
     assert_eq!((listed, clients.dropped_rows()), (2 * MAX_OPEN_ROWS, 1));
@@ -105,7 +109,7 @@ fn open_rows_beyond_the_limits_are_dropped_and_counted() {
 
 #[test]
 fn a_flood_of_failed_logins_displaces_no_row_of_another_user() {
-    let clients = Arc::<Clients>::default();
+    let clients = Arc::new(no_clients());
     read(&connect(&clients, "closed"), 0);
     clients.login_failed(&failed_login("alice", "a"));
     for number in 0..50_000 {
@@ -133,7 +137,7 @@ fn each_user_has_its_own_lines_and_the_next_one_counts_those_left_out() {
 
 #[test]
 fn a_client_that_falls_back_to_another_mechanism_is_not_failing() {
-    let clients = Clients::default();
+    let clients = no_clients();
     clients.login_failed(&failed_login("alice", "a"));
     for (client_id, mechanism, rows) in [("a", "SCRAM-SHA-512", 1), ("b", "PLAIN", 1), ("a", "PLAIN", 0)] {
         clients.login_succeeded(&identity("alice", client_id), mechanism);

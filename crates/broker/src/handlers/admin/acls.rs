@@ -47,7 +47,7 @@ pub fn describe_acls(
 ) -> Result<(), RequestError> {
     let request: DescribeAclsRequest<'_> = call.request()?;
     let filter = AclFilter::from(&request);
-    check_codes([filter.codes])?;
+    check_codes(call, [filter.codes])?;
     if !config.has_authorizer() {
         let (error_code, error_message) =
             (ErrorCode::SECURITY_DISABLED.0, Some("No Authorizer is configured on the broker".into()));
@@ -77,6 +77,7 @@ fn create(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
         let call = request.call();
         let creations = call.request::<CreateAclsRequest<'_>>()?.creations.into_iter();
         check_codes(
+            &call,
             creations.map(|it| [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type]),
         )?;
         forward_response::<CreateAclsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
@@ -86,15 +87,18 @@ fn create(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
 fn delete(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        check_codes(call.request::<DeleteAclsRequest<'_>>()?.filters.iter().map(|it| AclFilter::from(it).codes))?;
+        check_codes(
+            &call,
+            call.request::<DeleteAclsRequest<'_>>()?.filters.iter().map(|it| AclFilter::from(it).codes),
+        )?;
         forward_response::<DeleteAclsResponse<'_>>(&call, &forwarder.forward(&call, RequestKind::Write).await?)
     })
 }
 
 /// Rejects too many items, and the code UNKNOWN, which Apache Kafka fails to parse.
-fn check_codes(items: impl IntoIterator<Item = [i8; 4]>) -> Result<(), RequestError> {
+fn check_codes(call: &Call<'_>, items: impl IntoIterator<Item = [i8; 4]>) -> Result<(), RequestError> {
     const UNKNOWN: i8 = 0;
-    let mut budget = ResponseBudget::default();
+    let mut budget = ResponseBudget::new(call.session);
     items.into_iter().try_for_each(|codes| {
         if codes.contains(&UNKNOWN) { Err(RequestError::UnknownElement) } else { budget.take(RESULT_BYTES) }
     })

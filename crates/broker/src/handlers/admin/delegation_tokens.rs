@@ -154,7 +154,7 @@ pub fn describe_tokens(
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
     let request: DescribeDelegationTokenRequest<'_> = call.request()?;
-    let (mut response, mut budget) = (DescribeDelegationTokenResponse::default(), ResponseBudget::default());
+    let (mut response, mut budget) = (DescribeDelegationTokenResponse::default(), ResponseBudget::new(call.session));
     let owners: Option<BTreeSet<_>> = request
         .owners
         .as_ref()

@@ -59,7 +59,7 @@ pub fn describe_configs(
 
 fn respond(call: &Call<'_>, described: &Described<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeConfigsRequest<'_> = call.request()?;
-    call.respond(out, &response(&request, described, ResponseBudget::default())?)
+    call.respond(out, &response(&request, described, ResponseBudget::new(call.session))?)
 }
 
 /// Response budget charged per resource on top of its entries, because selecting the requested entries also takes time.

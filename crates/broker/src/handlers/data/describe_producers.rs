@@ -28,7 +28,7 @@ pub(in crate::handlers) const API: Api<GuardedReplicas> =
 fn handle(call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeProducersRequest<'_> = call.request()?;
     let topics = replicas.topics(&call.session.caller, Operation::Read);
-    let mut budget = ResponseBudget::default();
+    let mut budget = ResponseBudget::new(call.session);
     let described =
         request.topics.iter().map(|requested| topic(requested, &topics, &mut budget)).collect::<Result<_, _>>()?;
     call.respond(out, &DescribeProducersResponse { topics: described, ..Default::default() })
@@ -112,7 +112,8 @@ mod tests {
         let mut bytes = batch.build().unwrap();
         hosted.bare_log().append(&mut [&mut bytes], &[guard], LeaderEpoch(0), 1000).unwrap();
         let requested = TopicRequest { name: topic_name.into(), partition_indexes: vec![partition].into() };
-        let mut response = topic(&requested, &GuardedTopics::all(&topics), &mut ResponseBudget::default()).unwrap();
+        let mut response =
+            topic(&requested, &GuardedTopics::all(&topics), &mut ResponseBudget::of(usize::MAX)).unwrap();
         let results = response.partitions.remove(0);
         PartitionResponse { error_message: results.error_message.map(|text| text.into_owned().into()), ..results }
     }

@@ -1,7 +1,7 @@
 //! The steps that the handlers of consumer, share and Streams groups have in common.
 
 use milena_acl::{Authorized, Caller, Operation, ResourceType, kind};
-use milena_api::{Call, RequestError, ResponseBudget, YieldBudget};
+use milena_api::{Call, RequestError, ResponseBudget, Session, YieldBudget};
 use milena_coordinator::group::{GroupError, Reply, Request};
 use milena_protocol::{ErrorCode, Str};
 
@@ -71,12 +71,13 @@ pub(super) trait Described: Sized {
 /// Describes groups, each with the request that `request` builds from its id.
 pub(super) async fn describe<D: Described>(
     coordinators: &GuardedCoordinators,
-    caller: &Caller,
+    session: &Session,
     ids: &[Str<'_>],
     with_operations: bool,
     request: impl Fn(&str) -> Request<'_>,
 ) -> Result<Vec<D>, RequestError> {
-    let (mut groups, mut budget, mut yields) = (Vec::new(), ResponseBudget::default(), YieldBudget::default());
+    let caller = &session.caller;
+    let (mut groups, mut budget, mut yields) = (Vec::new(), ResponseBudget::new(session), YieldBudget::default());
     for id in ids {
         yields.tick().await;
         let described = async {

@@ -20,9 +20,9 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
     Box::pin(async move {
         let call = request.call();
         let request: ShareGroupDescribeRequest<'_> = call.request()?;
-        let (caller, ids, with_operations) =
-            (&call.session.caller, &request.group_ids, request.include_authorized_operations);
-        let groups = describe(&coordinators, caller, ids, with_operations, |id| Request::DescribeShare(id)).await?;
+        let (ids, with_operations) = (&request.group_ids, request.include_authorized_operations);
+        let groups =
+            describe(&coordinators, call.session, ids, with_operations, |id| Request::DescribeShare(id)).await?;
         frame(|out| call.respond(out, &ShareGroupDescribeResponse { groups, ..Default::default() }))
     })
 }

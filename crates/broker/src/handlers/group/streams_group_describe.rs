@@ -20,10 +20,9 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
     Box::pin(async move {
         let call = request.call();
         let request: StreamsGroupDescribeRequest<'_> = call.request()?;
-        let (caller, ids, with_operations) =
-            (&call.session.caller, &request.group_ids, request.include_authorized_operations);
+        let (ids, with_operations) = (&request.group_ids, request.include_authorized_operations);
         let with_description = request.include_topology_description;
-        let groups = describe(&coordinators, caller, ids, with_operations, |id| Request::DescribeStreams {
+        let groups = describe(&coordinators, call.session, ids, with_operations, |id| Request::DescribeStreams {
             id,
             with_description,
         })

@@ -41,7 +41,7 @@ macro_rules! state_api {
                 let mut operations = topics.iter().flat_map(|topic| {
                     topic.partitions.iter().map(|$data| (topic.topic_id, $data.partition, $operation))
                 });
-                let mut results = apply_all(&coordinators, &group_id, &mut operations).await?.into_iter();
+                let mut results = apply_all(&coordinators, ResponseBudget::new(call.session), &group_id, &mut operations).await?.into_iter();
                 let result = |(partition, result): (i32, StateResult)| match result {
                     Ok($state) => $module::PartitionResult { partition, $($field: $value,)* ..Default::default() },
                     Err(ShareError { code, message }) => {
@@ -112,11 +112,12 @@ state_api! {
 /// Returns the results in the order of the operations.
 async fn apply_all(
     coordinators: &Coordinators,
+    mut size: ResponseBudget,
     group: &str,
     operations: &mut dyn Iterator<Item = (Uuid, i32, StateOperation)>,
 ) -> Result<Vec<StateResult>, RequestError> {
     let (group, mut results) = (Arc::<str>::from(group), Vec::new());
-    let (mut size, mut turn) = (ResponseBudget::default(), YieldBudget::default());
+    let mut turn = YieldBudget::default();
     loop {
         let mut responses = Vec::new();
         for (topic, partition, operation) in (&mut *operations).take(MAX_CONCURRENT) {

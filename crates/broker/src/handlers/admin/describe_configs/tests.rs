@@ -28,7 +28,7 @@ fn send(resources: Vec<DescribeConfigsResource<'static>>) -> Vec<String> {
         enforcement: Enforcement::Same,
     };
     let request = DescribeConfigsRequest { resources, ..Default::default() };
-    let response = response(&request, &described, ResponseBudget::default()).unwrap();
+    let response = response(&request, &described, ResponseBudget::of(usize::MAX)).unwrap();
     let listed = |result: &DescribeConfigsResult<'_>| {
         let entry = |entry: &DescribeConfigsResourceResult<'_>| {
             format!(" {}={}@{}", entry.name, entry.value.as_deref().unwrap_or("null"), entry.config_source)
@@ -94,7 +94,7 @@ fn every_version_can_encode_a_response() {
             include_documentation: version >= 3,
         };
         let mut writer = milena_protocol::Writer::new();
-        let response = response(&request, &described, ResponseBudget::default()).unwrap();
+        let response = response(&request, &described, ResponseBudget::of(usize::MAX)).unwrap();
         milena_protocol::Message::encode(&response, &mut writer, version).unwrap();
     }
 }
