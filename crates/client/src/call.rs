@@ -85,6 +85,7 @@ impl<'a, R: Request> Call<'a, R> {
             within: client.api_timeout(),
             request_timeout: config.request_timeout,
             once: false,
+            max_response: None,
             led: Vec::new(),
         };
         Self { request, options }
@@ -116,6 +117,13 @@ impl<'a, R: Request> Call<'a, R> {
     /// Sets the timeout for one attempt, overriding `request.timeout.ms`. Use it for requests that wait on the broker.
     pub fn request_timeout(mut self, time: Duration) -> Self {
         self.options.request_timeout = time;
+        self
+    }
+
+    /// Fails at a larger response, before that is read. The connection keeps no buffer of a large response.
+    #[doc(hidden)]
+    pub fn max_response(mut self, bytes: usize) -> Self {
+        self.options.max_response = Some(bytes);
         self
     }
 
@@ -152,6 +160,15 @@ impl<'a, R: Request> Call<'a, R> {
     /// The last attempt's error, wrapped in [`Error::Timeout`] if the call timed out.
     pub async fn read<T>(self, mut read: impl for<'r> FnMut(R::Response<'r>) -> Result<T, Error>) -> Result<T, Error> {
         self.run(unchanged, |reply| read(reply.decode()?)).await
+    }
+
+    /// As [`read`](Self::read), for a result that keeps a part of the response's frame.
+    ///
+    /// # Errors
+    /// As for `read`.
+    #[doc(hidden)]
+    pub async fn read_reply<T>(self, read: impl FnMut(Reply<R>) -> Result<T, Error>) -> Result<T, Error> {
+        self.run(unchanged, read).await
     }
 
     async fn run<T>(

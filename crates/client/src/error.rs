@@ -207,6 +207,12 @@ impl Error {
         matches!(self.root(), Self::Connect { source, .. } | Self::Disconnected { source, .. } if is_http_response(source))
     }
 
+    /// The size of a response that has exceeded its limit.
+    #[doc(hidden)]
+    pub fn oversized_response(&self) -> Option<usize> {
+        if let Self::Disconnected { source, .. } = self { milena_rpc::oversized_response(source) } else { None }
+    }
+
     /// Whether a record has failed only because others in its batch are invalid.
     #[doc(hidden)]
     pub fn is_caused_by_other_records(&self) -> bool {

@@ -74,6 +74,8 @@ pub struct RequestFrame {
     pub bytes: Vec<u8>,
     /// Buffers to insert, each with its position in `bytes`, in ascending order.
     pub gaps: Vec<(usize, Bytes)>,
+    /// A limit for this response alone, whose memory the caller accounts for. The connection then keeps no large buffer.
+    pub max_response: Option<usize>,
 }
 
 /// A handle to a connection, which may have closed. Cheap to clone. The stream closes once the last handle is dropped
@@ -167,7 +169,7 @@ impl Connection {
         let mut writer = Writer::over(Vec::with_capacity(INITIAL_FRAME_BYTES));
         let correlation = self.next_correlation_id();
         request.encode_request(&mut writer, correlation, Some(&self.0.client_id), version)?;
-        Ok((RequestFrame { bytes: writer.into_bytes(), gaps: Vec::new() }, correlation))
+        Ok((RequestFrame { bytes: writer.into_bytes(), gaps: Vec::new(), max_response: None }, correlation))
     }
 
     /// The connection's throttle state. Callers of [`send_frame`](Self::send_frame) must check it themselves.

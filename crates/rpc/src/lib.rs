@@ -26,7 +26,7 @@ mod transport;
 /// API version negotiation.
 mod versions;
 
-pub use connection::frames::{is_http_response, is_tls_alert};
+pub use connection::frames::{is_http_response, is_tls_alert, oversized_response};
 pub use connection::response::{PendingFrame, PendingResponse, Response, decode_response};
 pub use connection::{Connection, ConnectionConfig, ExpectedNode, RequestFrame};
 pub use error::{AuthenticationCause, RpcError};

@@ -32,6 +32,7 @@ pub(super) struct Options<'a> {
     pub(super) within: Duration,
     pub(super) request_timeout: Duration,
     pub(super) once: bool,
+    pub(super) max_response: Option<usize>,
     /// The partitions whose leader the target is, if it does not say so itself.
     pub(super) led: Vec<TopicPartition>,
 }
@@ -91,6 +92,7 @@ impl<'a> Attempts<'a> {
 
     /// Sends a request frame, and returns the response frame.
     pub(super) fn exchange(&self, route: Route, frame: RequestFrame, correlation: i32) -> Step<'_, Bytes, Failure> {
+        let frame = RequestFrame { max_response: self.options.max_response, ..frame };
         let broker = route.broker.as_ref().map(|broker| broker.id);
         let exchange = self.until_deadline(async move {
             let node = broker.map(Node::Broker).or_else(|| self.options.client.node_of(&route.connection));
@@ -115,9 +117,10 @@ impl<'a> Attempts<'a> {
 
     fn retry_delay(&mut self, failure: Failure) -> Result<Duration, Error> {
         let _entered = self.span.enter();
-        let Options { client, target, within, once, .. } = self.options;
+        let Options { client, target, within, once, max_response, .. } = self.options;
+        let is_oversized = |error: &Error| max_response.is_some_and(|max| error.oversized_response() > Some(max));
         let error = match failure {
-            Failure::Error(error) if error.is_retriable() => error,
+            Failure::Error(error) if error.is_retriable() && !is_oversized(&error) => error,
             Failure::Error(error) => return Err(error),
             Failure::Deadline => {
                 let error = Error::timeout(self.key.name(), within, self.last_error.take());

@@ -310,8 +310,10 @@ async fn closing_the_client_cancels_connection_attempts() {
 async fn a_write_timeout_closes_the_connection_when_no_response_is_expected() {
     let (client, [mut peer]) = client(|builder| builder);
     let connection = tokio::join!(client.connection(Target::Any), peer.handshake()).0.unwrap();
-    let (frame, limit) =
-        (milena_rpc::RequestFrame { bytes: vec![0; 1 << 20], gaps: Vec::new() }, Duration::from_secs(3));
+    let (frame, limit) = (
+        milena_rpc::RequestFrame { bytes: vec![0; 1 << 20], gaps: Vec::new(), max_response: None },
+        Duration::from_secs(3),
+    );
     let written = connection.clone().exchange_frame(frame, 0, limit, false);
     let written = timeout(Duration::from_secs(60), written).await.expect("the write times out");
     assert!(matches!(written, Err(Error::Timeout { after, .. }) if after == limit));

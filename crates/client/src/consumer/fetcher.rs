@@ -625,7 +625,7 @@ fn encode(
         };
         let mut writer = Writer::new();
         request.encode_request(&mut writer, correlation, Some(connection.client_id()), version)?;
-        Ok(RequestFrame { bytes: writer.into_bytes(), gaps: Vec::new() })
+        Ok(RequestFrame { bytes: writer.into_bytes(), gaps: Vec::new(), max_response: None })
     });
     encoded.map(|frame| (frame, correlation))
 }

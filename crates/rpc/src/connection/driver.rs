@@ -14,7 +14,7 @@ use tokio::io::AsyncWrite;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep};
 
-use super::frames::FrameReader;
+use super::frames::{FrameReader, InvalidFrameSize};
 use super::sasl::SaslSession;
 use super::{ConnectionConfig, RequestFrame};
 use crate::error::RpcError;
@@ -48,6 +48,7 @@ struct PendingRequest {
     correlation: i32,
     deadline: Instant,
     timeout: Duration,
+    max_response: Option<usize>,
     reply: oneshot::Sender<Result<Bytes, RpcError>>,
 }
 
@@ -205,7 +206,8 @@ impl Driver {
         if deadline < self.timer.deadline() {
             self.timer.as_mut().reset(deadline);
         }
-        let mut without_response = Some(PendingRequest { correlation, deadline, timeout, reply });
+        let mut without_response =
+            Some(PendingRequest { correlation, deadline, timeout, max_response: frame.max_response, reply });
         if expects_response {
             self.in_flight.extend(without_response.take());
         }
@@ -267,11 +269,18 @@ impl Driver {
         while let Poll::Ready(bytes) = self.frames.poll_read(&mut *self.stream, cx)? {
             self.metrics.incoming_byte_total.increment(bytes as u64);
             received = true;
-            while let Some(frame) = self.frames.next().map_err(io::Error::other)? {
+            while let Some(frame) = self.next_response().map_err(io::Error::other)? {
                 self.complete_request(frame)?;
             }
         }
         Ok(received)
+    }
+
+    fn next_response(&mut self) -> Result<Option<Bytes>, InvalidFrameSize> {
+        match self.in_flight.front().and_then(|request| request.max_response) {
+            Some(max) => self.frames.next_owned(max),
+            None => self.frames.next(),
+        }
     }
 
     fn complete_request(&mut self, frame: Bytes) -> io::Result<()> {

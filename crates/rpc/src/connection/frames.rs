@@ -82,6 +82,11 @@ pub fn is_tls_alert(error: &io::Error) -> bool {
     error.get_ref().and_then(|cause| cause.downcast_ref::<InvalidFrameSize>()).is_some_and(|size| size.is_tls_alert())
 }
 
+/// The size of the response that has closed a connection by exceeding its limit.
+pub fn oversized_response(error: &io::Error) -> Option<usize> {
+    error.get_ref()?.downcast_ref::<InvalidFrameSize>()?.size.try_into().ok()
+}
+
 impl FrameReader {
     pub(crate) fn new(max: usize) -> Self {
         Self {
@@ -168,6 +173,22 @@ impl FrameReader {
     /// The next complete response, without its size prefix.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, InvalidFrameSize> {
         Ok(self.next_mut()?.map(BytesMut::freeze))
+    }
+
+    /// Like [`next`](Self::next), with a further limit. The buffer of a large response is freed with it.
+    pub(crate) fn next_owned(&mut self, max: usize) -> Result<Option<Bytes>, InvalidFrameSize> {
+        if let Some(size) = self.size().filter(|size| size.unsigned_abs() as usize > max) {
+            return Err(InvalidFrameSize { size, max });
+        }
+
+        let frame = self.next()?;
+        if frame.is_some() && self.size > BUFFER_UNIT {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+            self.size = self.buffer.capacity();
+            self.expected = MIN_READ_SIZE;
+            self.pool.clear();
+        }
+        Ok(frame)
     }
 
     /// Like [`next`](Self::next), for a caller that may change the bytes.
@@ -266,6 +287,17 @@ mod tests {
         let mut frames = FrameReader::new(10 << 20);
         response(&mut frames, 3 << 20);
         assert!(frames.pool.is_empty());
+    }
+
+    #[test]
+    fn a_response_with_its_own_limit_leaves_no_buffer_behind() {
+        let bytes = [&300_000_u32.to_be_bytes()[..], &vec![7; 300_000], &[0, 0, 0, 1, 8]].concat();
+        let mut frames = reader_with(&bytes[..4], 1 << 20);
+        frames.read_buffer().extend_from_slice(&bytes[4..]);
+
+        assert_eq!(frames.next_owned(299_999), Err(InvalidFrameSize { size: 300_000, max: 299_999 }));
+        assert!(frames.next_owned(300_000).unwrap().unwrap().is_unique());
+        assert_eq!(frames.next().unwrap().unwrap(), [8][..]);
     }
 
     #[test]

@@ -85,7 +85,7 @@ pub(super) fn encode(
     request.encode_request(&mut writer, correlation, Some(client_id), version)?;
     let positions = writer.gaps.iter().map(|gap| gap.at);
     let gaps = positions.zip(batches.iter().map(|(_, batch)| batch.bytes.clone())).collect();
-    Ok(RequestFrame { bytes: writer.buf, gaps })
+    Ok(RequestFrame { bytes: writer.buf, gaps, max_response: None })
 }
 
 /// Collects a response's results by topic index and partition. `topic_index` maps a topic's name or id to its index.
