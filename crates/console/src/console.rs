@@ -108,7 +108,7 @@ impl Shared {
 
         // Only the assets precede this check. They are part of the binary, and have no data.
         if let Some(token) = &self.token
-            && let Some(redirect) = token.check(request, &prefix, &self.hosts)?
+            && let Some(redirect) = token.check(request, &prefix, &self.hosts).await?
         {
             return Ok(redirect);
         }

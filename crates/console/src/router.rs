@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::PAGE_TIMEOUT;
 use crate::context::{Context, redirect};
+use crate::cookie::Claim;
 use crate::error::{PageError, Result};
 use crate::options::Options;
 use crate::pages::{
@@ -128,14 +129,15 @@ impl Router {
         let deadline = Instant::now() + PAGE_TIMEOUT + RENDER_TIME;
         let session = if self.options.login.is_empty() {
             self.sessions.shared(&self.options)?
-        } else if login::PATHS.contains(&path) {
-            let login =
-                login::Login { options: &self.options, sessions: &self.sessions, request, place, params: &params };
-            return Box::pin(login.respond(deadline)).await;
-        } else if let Some(session) = self.sessions.find(cookie::get(request, &cookie::session_name(request))) {
-            session
         } else {
-            return login::redirect_to_form(request, path);
+            let claim = Claim::of(request, &cookie::session_name(request)).await;
+            if login::PATHS.contains(&path) {
+                let Self { options, sessions } = self;
+                let login = login::Login { options, sessions, request, claim, place, params: &params };
+                return Box::pin(login.respond(deadline)).await;
+            }
+            let Some(session) = self.sessions.find(claim) else { return login::redirect_to_form(request, path) };
+            session
         };
         let route = ROUTES.iter().find(|route| route.method == method && route.path == path);
         let section = route.map_or("", |route| route.section);

@@ -3,6 +3,7 @@
 
 mod body;
 mod host;
+mod local_user;
 mod server;
 mod socket;
 
@@ -15,6 +16,7 @@ use bytes::Bytes;
 pub use host::{host, is_allowed_host, is_same_origin};
 use hyper::header::HeaderValue;
 pub use hyper::{HeaderMap, Method, StatusCode, header};
+pub use local_user::LocalUser;
 use rustls::pki_types::CertificateDer;
 pub use server::{Options, Server, TlsFailureHook, TlsSource};
 
@@ -41,6 +43,8 @@ pub struct Peer {
 pub struct Connection {
     /// The client's verified certificate chain, if it has sent one.
     pub certificates: Vec<CertificateDer<'static>>,
+    /// See [`LocalUser::of`].
+    pub user: LocalUser,
 }
 
 /// A response whose content type browsers must not guess.

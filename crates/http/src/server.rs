@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::socket::Socket;
-use crate::{Connection, Handler, Peer, Request, Response, StatusCode, text};
+use crate::{Connection, Handler, LocalUser, Peer, Request, Response, StatusCode, text};
 
 /// Limits the request line with the headers, and the buffered part of a streamed response.
 const MAX_BUFFER_BYTES: usize = 64 << 10;
@@ -209,7 +209,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
 async fn serve(socket: Socket, address: SocketAddr, shared: &Shared) -> io::Result<()> {
     let options = &shared.options;
-    let mut connection = Connection::default();
+    let mut connection = Connection { certificates: Vec::new(), user: LocalUser::between(address, socket.address()?) };
     let activity = &socket.activity();
     let stream: Box<dyn Stream> = match &options.tls {
         Some(config) => {

@@ -62,8 +62,7 @@ impl Login<'_> {
 
     /// The provider's logout page, with the ID token if this browser has just logged out of the console.
     pub(super) fn logout_url(&self) -> Option<String> {
-        let session_id = cookie::get(self.request, &cookie::session_name(self.request));
-        let id_token = self.sessions.logouts.id_token(session_id);
+        let id_token = self.sessions.logouts.id_token(self.claim);
         self.options.oidc.as_ref()?.logout_url(id_token.as_deref()).map(String::from)
     }
 

@@ -58,6 +58,7 @@ fn a_console_with_credentials_serves_only_the_holder_of_its_token() {
     stranger.request("POST", "/topics", &[], &format!("topic=u&csrf={}", site.token("/topics"))).assert(403, DENIAL);
 
     // A browser sends the cookies of all ports of a host.
+    stranger.get(&format!("/?token={}", site.cookie.split_once('=').unwrap().1)).assert(403, DENIAL);
     let mut other = standalone(&server, &option);
     other.get(&format!("/?token={token}")).assert(403, DENIAL);
     let other_token = token_in(&other.next_line());
