@@ -41,7 +41,7 @@ use tokio::sync::Notify;
 
 use absences::Absences;
 pub(crate) use disks::{PeerSyncTimes, syncs_appends};
-use exemption::Exemption;
+use exemption::{Exemption, is_replaceable_if_dead};
 pub(crate) use followers::can_spare;
 pub(crate) use handover::MAX_DRAIN;
 pub(crate) use lease::{Doubt, POLL_INTERVAL, Resolution};
@@ -58,6 +58,7 @@ pub(crate) struct Finding {
     pub is_silent: bool,
     pub is_slow: bool,
     pub is_replaceable: bool,
+    pub is_replaceable_if_dead: bool,
 }
 
 /// The part of a heartbeat that concerns failover.
@@ -65,6 +66,7 @@ pub(crate) struct Finding {
 pub(crate) struct FailoverReport {
     pub peers: Vec<Finding>,
     pub is_replaceable: bool,
+    pub is_replaceable_if_dead: bool,
     pub gives_up_leaderships: bool,
     pub barrier: Option<Barrier>,
     pub handovers: Vec<Handover>,
@@ -110,7 +112,7 @@ struct State {
     probers: BTreeMap<BrokerId, ProberState>,
     /// The probed brokers that have refused the last connection.
     refusing: BTreeSet<Registration>,
-    /// The probed brokers that may take this one for replaceable.
+    /// The probed brokers that may take this one for replaceable, at least if it is dead.
     told_replaceable: BTreeSet<Registration>,
     lease: Lease,
     exemption: Exemption,
@@ -217,7 +219,10 @@ impl Failover {
         self.publish_lease(state);
 
         let is_replaceable = state.exemption.reason().is_none();
-        if state.report.is_replaceable && !is_replaceable {
+        let is_replaceable_if_dead = !state.exemption.protects_writes();
+        if (state.report.is_replaceable && !is_replaceable)
+            || (state.report.is_replaceable_if_dead && !is_replaceable_if_dead)
+        {
             self.exempted.notify_waiters();
         }
 
@@ -228,6 +233,7 @@ impl Failover {
         let report = FailoverReport {
             peers,
             is_replaceable,
+            is_replaceable_if_dead,
             gives_up_leaderships: state.rules.is_slow && is_replaceable,
             barrier,
             handovers: handovers.map(|(_, list)| list.clone()).unwrap_or_default(),
@@ -255,6 +261,7 @@ impl State {
                 is_silent,
                 is_slow: lateness.is_slow_beside(best),
                 is_replaceable: self.prober((id, epoch)).is_some_and(|prober| prober.is_replaceable),
+                is_replaceable_if_dead: self.prober((id, epoch)).is_some_and(is_replaceable_if_dead),
             })
             .collect()
     }

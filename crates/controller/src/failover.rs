@@ -35,7 +35,8 @@
 //! clients still reach the broker. It is replaced at once, whatever the session's length and the other failures, if:
 //!
 //! 1. `milena.fast.failover.enable` is on, and there is another broker;
-//! 2. it has told this controller that it is replaceable, or its peers have ([`Failover::refusing_broker`]);
+//! 2. it has told this controller that it takes no writes with acks=0 or acks=1, or its peers have
+//!    ([`Failover::refusing_broker`]). A recent return does not count here;
 //! 3. it leads a partition, or no ISR falls below `min.insync.replicas` without it.
 //!
 //! It keeps its coordinators until its lease has run out, and is fenced early then (`replace_refusing` in
@@ -134,11 +135,34 @@ struct Process {
     reported_at: Duration,
     /// The offset of its early fencing, until its session ends or it returns.
     fenced_at: Option<Offset>,
-    is_replaceable: bool,
+    consent: Consent,
     /// The broker counts as slow until this time.
     slow_until: Duration,
     /// Whether the broker has confirmed that it is slow and replaceable.
     gives_up_leaderships: bool,
+}
+
+/// When a broker may be replaced early, by its own word. Each case includes those before it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Consent {
+    /// It takes writes with acks=0 or acks=1, or is Kafka's.
+    #[default]
+    Never,
+    /// It has lately returned from a failover, so a mere pause must not move its partitions again.
+    IfDead,
+    /// Also if it is silent or slow.
+    Always,
+}
+
+impl Consent {
+    /// Earlier releases send only the first field.
+    fn new(is_replaceable: bool, is_replaceable_if_dead: bool) -> Self {
+        match (is_replaceable, is_replaceable_if_dead) {
+            (true, _) => Self::Always,
+            (false, true) => Self::IfDead,
+            (false, false) => Self::Never,
+        }
+    }
 }
 
 /// An active broker that probes the broker in question.
@@ -209,7 +233,7 @@ impl Failover {
         let peers = peers.iter().map(|peer| (BrokerId(peer.broker_id), peer.clone()));
         process.peers = Some(peers.filter(|(id, _)| cluster.broker(*id).is_some()).collect());
         process.reported_at = now;
-        process.is_replaceable = heartbeat.is_replaceable;
+        process.consent = Consent::new(heartbeat.is_replaceable, heartbeat.is_replaceable_if_dead);
         process.gives_up_leaderships = heartbeat.gives_up_leaderships && heartbeat.is_replaceable;
 
         // A heartbeat alone does not end an early fencing, because a broker that can only send never reads it.
@@ -255,7 +279,7 @@ impl Failover {
 
     /// Whether the broker should lead nothing that another one can. An exempt one is treated as in Kafka.
     pub(crate) fn is_demoted(&self, broker: &Broker) -> bool {
-        self.is_slow(broker) && self.of(broker).is_some_and(|process| process.is_replaceable)
+        self.is_slow(broker) && self.of(broker).is_some_and(|process| process.consent == Consent::Always)
     }
 
     /// Whether the broker is slow, and knows it.
@@ -336,20 +360,20 @@ impl Failover {
     pub(crate) fn may_fence(&self, cluster: &Cluster, broker: &Broker) -> bool {
         !self.is_needed(broker)
             && self.silence(broker.id) >= MAX_SILENCE
-            && self.is_replaceable(cluster, broker)
+            && self.consent(cluster, broker) == Consent::Always
             && self.findings(cluster, broker).all(|finding| finding.is_replaceable)
             && self.may_replace(cluster, broker)
     }
 
-    /// Whether this controller has been told that the broker is not exempt. A new controller may never have heard the
-    /// broker itself, and then asks the peers that it has probed.
-    fn is_replaceable(&self, cluster: &Cluster, broker: &Broker) -> bool {
+    /// What this controller has been told of the broker's exemption. A new controller may never have heard the broker
+    /// itself. It then asks the peers that the broker has probed, and believes the most cautious.
+    fn consent(&self, cluster: &Cluster, broker: &Broker) -> Consent {
         if let Some(process) = self.of(broker) {
-            return process.is_replaceable;
+            return process.consent;
         }
 
-        let mut findings = self.findings(cluster, broker).peekable();
-        findings.peek().is_some() && findings.all(|finding| finding.is_replaceable)
+        let told = self.findings(cluster, broker).map(|it| Consent::new(it.is_replaceable, it.is_replaceable_if_dead));
+        told.min().unwrap_or(Consent::Never)
     }
 
     /// Whether any broker can be replaced early, so that all need leases and exemptions.
@@ -359,12 +383,15 @@ impl Failover {
 
     /// Records that a broker's process has refused a connection.
     pub(crate) fn on_refused(&mut self, id: BrokerId, epoch: BrokerEpoch) {
-        self.refusals.insert(id, epoch);
-        if self.brokers.get(&id).is_some_and(|process| process.epoch == Some(epoch) && !process.is_replaceable) {
+        // A partition that has needed the silent broker may do better without a dead one.
+        if self.refusals.insert(id, epoch) != Some(epoch) {
+            self.needed_at.remove(&id);
+        }
+
+        if self.brokers.get(&id).is_some_and(|it| it.epoch == Some(epoch) && it.consent == Consent::Never) {
             tracing::info!(
                 broker = id.0,
-                "a broker refuses connections, but keeps its session: it takes writes with acks=0 or acks=1, has lately \
-                 returned from a failover, or is Kafka's"
+                "a broker refuses connections, but keeps its session: it takes writes with acks=0 or acks=1, or is Kafka's"
             );
         }
     }
@@ -375,7 +402,7 @@ impl Failover {
             cluster.broker(*id).filter(|broker| broker.epoch == *epoch && !broker.fenced).map(|broker| &**broker)
         });
         refusing.find(|broker| {
-            self.fences_early(cluster) && self.is_replaceable(cluster, broker) && !self.is_needed(broker)
+            self.fences_early(cluster) && self.consent(cluster, broker) >= Consent::IfDead && !self.is_needed(broker)
         })
     }
 

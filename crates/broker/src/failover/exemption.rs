@@ -2,15 +2,22 @@
 //!
 //! A successor would lack the last *unreplicated* writes, those with acks=0 or acks=1. So the broker takes the first one
 //! only once the controller knows of the exemption, and its peers too, which tell the next controller.
+//!
+//! | the broker has lately | replaced early if silent or slow | if it refuses connections |
+//! |---|---|---|
+//! | taken an unreplicated write | no | no |
+//! | returned from a failover | no | yes: waiting for a dead process spares no move |
+//! | neither | yes | yes |
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use milena_isr::Barrier;
 use milena_metadata::Cluster;
+use milena_protocol::messages::api_versions_request::ProberState;
 use milena_types::BrokerId;
 
-use super::{Failover, State};
+use super::{Failover, Registration, State};
 
 /// How long the exemption lasts after an unreplicated write.
 const AFTER_WRITE: Duration = Duration::from_secs(300);
@@ -35,11 +42,15 @@ struct Writes {
 impl Exemption {
     /// Why the broker is exempt, as a clause for operators.
     pub(super) fn reason(&self) -> Option<&'static str> {
-        if self.writes.is_some() {
+        if self.protects_writes() {
             Some("writes with acks=0 or acks=1 in the last 5 minutes")
         } else {
             self.has_returned().then_some("a return after a failover in the last 10 minutes")
         }
+    }
+
+    pub(super) fn protects_writes(&self) -> bool {
+        self.writes.is_some()
     }
 
     pub(super) fn has_returned(&self) -> bool {
@@ -53,6 +64,11 @@ impl Exemption {
     pub(super) fn on_given_up(&mut self) {
         self.has_given_up = true;
     }
+}
+
+/// Whether the sender of a probe takes no unreplicated writes. Earlier releases set only the first field.
+pub(super) fn is_replaceable_if_dead(prober: &ProberState) -> bool {
+    prober.is_replaceable || prober.is_replaceable_if_dead
 }
 
 impl Failover {
@@ -89,12 +105,12 @@ impl Failover {
         is_admitted
     }
 
-    /// Call when this broker gets a leadership of `former`. If that is exempt, and is stopping with the only controller,
-    /// this broker's exemption begins now. The first write would otherwise wait for the controller's return.
+    /// Call when this broker gets a leadership of `former`. If that takes unreplicated writes, and is stopping with the
+    /// only controller, this broker's exemption begins now. The first write would otherwise wait for the controller's return.
     pub(super) fn take_over_exemption(&self, cluster: &Cluster, former: BrokerId, now: Duration) {
         let Some(broker) = cluster.broker(former).filter(|broker| broker.in_controlled_shutdown) else { return };
-        let is_exempt = self.state.lock().prober((former, broker.epoch)).is_some_and(|it| !it.is_replaceable);
-        if is_exempt && cluster.controllers().map(|controller| controller.id).eq([former]) {
+        let has_writes = self.state.lock().prober((former, broker.epoch)).is_some_and(|it| !is_replaceable_if_dead(it));
+        if has_writes && cluster.controllers().map(|controller| controller.id).eq([former]) {
             self.admit_unreplicated(now);
         }
     }
@@ -128,6 +144,26 @@ impl Failover {
 }
 
 impl State {
+    /// What a probe of `receiver` says about the exemption.
+    pub(super) fn tell(&mut self, receiver: Registration) -> ProberState {
+        if self.report.is_replaceable_if_dead {
+            self.told_replaceable.insert(receiver);
+        }
+        ProberState {
+            is_replaceable: self.report.is_replaceable,
+            is_replaceable_if_dead: self.report.is_replaceable_if_dead,
+            has_returned: self.exemption.has_returned(),
+            ..Default::default()
+        }
+    }
+
+    /// Records that `receiver` has responded to a probe with `told`.
+    pub(super) fn on_told(&mut self, receiver: Registration, told: &ProberState) {
+        if !told.is_replaceable_if_dead {
+            self.told_replaceable.remove(&receiver);
+        }
+    }
+
     /// Whether each peer knows of the exemption, possibly except for those that do not respond.
     fn peers_know(&self, skips_silent: bool) -> bool {
         let mut awaited = self.report.peers.iter().filter(|peer| !(skips_silent && peer.is_silent));
@@ -139,7 +175,7 @@ impl State {
 mod tests {
     use milena_protocol::messages::BrokerHeartbeatResponse;
     use milena_protocol::messages::broker_heartbeat_response::FailoverState;
-    use milena_types::Offset;
+    use milena_types::{BrokerEpoch, Offset};
 
     use super::*;
 
@@ -193,5 +229,50 @@ mod tests {
         assert!(heartbeat(&failover, 1));
         failover.on_fenced(2 * SECOND);
         assert_eq!([601, 602].map(|seconds| heartbeat(&failover, seconds)), [false, true]);
+    }
+
+    #[test]
+    fn only_writes_exempt_a_dead_broker() {
+        for (has_returned, has_written, expected) in [
+            (false, false, [true, true]),
+            (true, false, [false, true]),
+            (false, true, [false, false]),
+            (true, true, [false, false]),
+        ] {
+            let failover = Failover { session: 9 * SECOND, ..Failover::default() };
+            heartbeat(&failover, 1);
+            if has_returned {
+                failover.on_fenced(SECOND);
+            }
+            if has_written {
+                failover.admit_unreplicated(SECOND);
+            }
+
+            let report = failover.report();
+            assert_eq!([report.is_replaceable, report.is_replaceable_if_dead], expected);
+        }
+    }
+
+    #[test]
+    fn the_first_write_after_a_return_waits_until_the_peers_know_of_it() {
+        let failover = Failover { session: 9 * SECOND, ..Failover::default() };
+        let peer = (BrokerId(2), BrokerEpoch(1));
+        failover.state.lock().probes.insert(peer, Some(milena_isr::Delay::default()));
+        let probe = || {
+            let mut state = failover.state.lock();
+            let told = state.tell(peer);
+            state.on_told(peer, &told);
+        };
+        heartbeat(&failover, 1);
+        failover.on_fenced(SECOND);
+        probe();
+
+        assert!(!failover.admit_unreplicated(2 * SECOND));
+        heartbeat(&failover, 2);
+        failover.on_applied(Offset(2));
+        assert!(!failover.admit_unreplicated(2 * SECOND));
+
+        probe();
+        assert!(failover.admit_unreplicated(2 * SECOND));
     }
 }

@@ -144,7 +144,7 @@ impl Prober {
         let exempted = self.failover.exempted.notified();
         let has_news = {
             let state = self.failover.state.lock();
-            !state.report.is_replaceable && state.told_replaceable.contains(&broker)
+            !state.report.is_replaceable_if_dead && state.told_replaceable.contains(&broker)
         };
         _ = timeout(if is_calm && !has_news { INTERVAL } else { TICK }, exempted).await;
     }
@@ -194,16 +194,10 @@ impl Prober {
     /// This broker's state, for a probe of `receiver`.
     fn state_for(&self, receiver: Registration) -> ProberState {
         let id = self.metadata.node.id;
-        let mut state = self.failover.state.lock();
-        if state.report.is_replaceable {
-            state.told_replaceable.insert(receiver);
-        }
         ProberState {
             broker_id: id.0,
             broker_epoch: BrokerEpoch::to_wire(self.metadata.image().cluster().broker(id).map(|own| own.epoch)),
-            is_replaceable: state.report.is_replaceable,
-            has_returned: state.exemption.has_returned(),
-            ..Default::default()
+            ..self.failover.state.lock().tell(receiver)
         }
     }
 
@@ -211,13 +205,12 @@ impl Prober {
         let Some(endpoint) = self.metadata.inter_broker_endpoint(id) else { return false };
         let mut own = self.state_for(broker);
         self.failover.add_sync_times(&self.storage, &mut own);
-        let is_exempt = !own.is_replaceable;
         let request = ApiVersionsRequest {
             client_software_name: "milena".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             cluster_id: Some(self.metadata.node.cluster_id.as_str().into()),
             node_id: id.0,
-            prober: Some(own),
+            prober: Some(own.clone()),
         };
 
         let response = peer.call(&endpoint.host, endpoint.port, &request, VERSION).await;
@@ -227,8 +220,8 @@ impl Prober {
 
         let mut state = self.failover.state.lock();
         _ = if refuses { state.refusing.insert(broker) } else { state.refusing.remove(&broker) };
-        if has_responded && is_exempt {
-            state.told_replaceable.remove(&broker);
+        if has_responded {
+            state.on_told(broker, &own);
         }
         has_responded
     }

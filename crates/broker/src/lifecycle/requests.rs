@@ -107,6 +107,7 @@ pub(super) async fn heartbeat(
         is_silent: peer.is_silent,
         is_slow: peer.is_slow,
         is_replaceable: peer.is_replaceable,
+        is_replaceable_if_dead: peer.is_replaceable_if_dead,
     });
     let logs = if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
     let retention =
@@ -127,6 +128,7 @@ pub(super) async fn heartbeat(
         peers: Some(peers.clone().collect()),
         gives_up_leaderships: heartbeat.failover.gives_up_leaderships,
         is_replaceable: heartbeat.failover.is_replaceable,
+        is_replaceable_if_dead: heartbeat.failover.is_replaceable_if_dead,
         wants_barrier: heartbeat.failover.barrier.is_some(),
         handovers: heartbeat.failover.handovers.clone(),
         static_retention: Some(retention.clone().collect()),

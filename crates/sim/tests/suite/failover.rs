@@ -157,6 +157,36 @@ fn after_a_kill_writes_resume_at_once_and_transactions_and_commits_after_the_lea
 
 #[test]
 #[ignore = "long; `cargo xtask test` runs it"]
+fn failover_is_as_fast_when_the_killed_node_has_returned_from_a_pause() {
+    with_each_role(2, "", |cluster, node| {
+        cluster.sim.set_suspended(node, true);
+        cluster.sim.run_for(Duration::from_secs(5));
+        assert!(cluster.watcher.has_seen_fenced(id(node)));
+        cluster.sim.set_suspended(node, false);
+
+        cluster.sim.run_for(Duration::from_secs(30));
+        let partitions = cluster.watcher.await_full_isr(cluster.sim);
+        assert!(partitions.iter().any(|((topic, _), state)| topic == TOPIC && state.leader == id(node)));
+
+        // A new controller has only the word of the peers.
+        if cluster.sim.pick(&[false, true]) {
+            while active_controller(cluster.sim) != node {
+                let active = active_controller(cluster.sim);
+                cluster.sim.stop_node(active);
+                cluster.sim.start_node(active);
+                cluster.sim.await_running(active);
+                cluster.watcher.await_full_isr(cluster.sim);
+                cluster.sim.run_for(Duration::from_secs(5));
+            }
+        }
+
+        cluster.sim.crash_node(node, Crash::Kill);
+        cluster.check_fast_failover(MAX_LEASE);
+    });
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
 fn failover_is_as_fast_when_a_separate_controller_dies_with_the_broker() {
     for seed in seeds(2) {
         run(seed, |sim| {

@@ -45,12 +45,12 @@ impl Cluster {
         self.call(&request)
     }
 
-    fn witness(&mut self, id: i32) {
+    pub(super) fn witness(&mut self, id: i32) {
         self.report_peer(id, PeerReport { is_silent: true, ..Default::default() }, |_| {});
     }
 
     /// The step, within 4 s, at which broker 2 is fenced.
-    fn steps_to_fence(&mut self, each: impl Fn(&mut Self, u32)) -> Option<u32> {
+    pub(super) fn steps_to_fence(&mut self, each: impl Fn(&mut Self, u32)) -> Option<u32> {
         (1..=16).find(|step| {
             self.now += STEP;
             each(self, *step);
@@ -101,7 +101,11 @@ fn a_broker_returns_from_an_early_fencing_only_once_it_has_read_it() {
     let before = cluster.heartbeat_request(2).current_metadata_offset;
     cluster.steps_to_fence(|cluster, _| cluster.witness(3)).unwrap();
     assert!(cluster.report_peer(2, PeerReport::default(), |it| it.current_metadata_offset = before).is_fenced);
-    assert!(!cluster.report_peer(2, PeerReport::default(), |it| it.is_replaceable = false).is_fenced);
+    let returned = |it: &mut BrokerHeartbeatRequest<'_>| {
+        it.is_replaceable = false;
+        it.is_replaceable_if_dead = true;
+    };
+    assert!(!cluster.report_peer(2, PeerReport::default(), returned).is_fenced);
     assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), None);
 }
 

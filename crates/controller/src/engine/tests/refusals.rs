@@ -57,6 +57,54 @@ fn a_refusal_fences_only_a_broker_that_has_called_itself_replaceable() {
 }
 
 #[test]
+fn only_writes_keep_a_dead_broker_from_being_fenced() {
+    // What the broker has said, whether the controller knows that only from a peer, and whether a refusal fences it.
+    let rows = [
+        (false, true, false, true),
+        (false, true, true, true),
+        (false, false, false, false),
+        (false, false, true, false),
+        // An earlier release sets only the first field.
+        (true, false, false, true),
+        (true, false, true, true),
+    ];
+    for row @ (is_replaceable, is_replaceable_if_dead, is_from_peer, is_fenced) in rows {
+        let mut cluster = Cluster::led_by_2();
+        if is_from_peer {
+            cluster.elect_new_controller();
+            let finding = PeerReport { is_replaceable_if_dead, ..Default::default() };
+            cluster.report_peer(1, finding, |it| it.peers.as_mut().unwrap()[0].is_replaceable = is_replaceable);
+        } else {
+            cluster.report_peer(2, PeerReport::default(), |it| {
+                it.is_replaceable = is_replaceable;
+                it.is_replaceable_if_dead = is_replaceable_if_dead;
+            });
+        }
+        assert_eq!(cluster.is_fenced_at_refusal(), is_fenced, "{row:?}");
+    }
+}
+
+#[test]
+fn one_peer_that_knows_of_writes_keeps_a_dead_broker_from_being_fenced() {
+    let mut cluster = Cluster::led_by_2();
+    cluster.elect_new_controller();
+    for (id, is_replaceable_if_dead) in [(1, true), (3, false)] {
+        let finding = PeerReport { is_replaceable_if_dead, ..Default::default() };
+        cluster.report_peer(id, finding, |it| it.peers.as_mut().unwrap()[0].is_replaceable = false);
+    }
+    assert!(!cluster.is_fenced_at_refusal());
+}
+
+#[test]
+fn a_broker_that_was_needed_while_it_hung_is_fenced_as_soon_as_it_dies() {
+    let mut cluster = Cluster::of_three();
+    cluster.create_topic(&[2, 3]);
+    cluster.set_topic_config("min.insync.replicas", "2");
+    assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), None);
+    assert!(cluster.is_fenced_at_refusal());
+}
+
+#[test]
 fn a_new_controller_waits_for_the_word_of_a_peer() {
     for is_replaceable in [true, false] {
         let mut cluster = Cluster::led_by_2();

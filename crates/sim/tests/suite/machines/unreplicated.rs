@@ -56,6 +56,34 @@ fn a_leader_that_refuses_the_other_nodes_keeps_its_acks_1_writes() {
 }
 
 #[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn a_leader_that_has_returned_and_then_refuses_the_other_nodes_keeps_its_acks_1_writes() {
+    for position in [0, 1] {
+        on_three("", |cluster| {
+            let mut replicas = cluster.brokers::<3>();
+            replicas.swap(0, position);
+            let [leader, observer, _] = replicas;
+            cluster.create("t", &replicas);
+            cluster.silence(leader, Silence::Suspended);
+            cluster.time_until(observer, "t", |state| state.leader != id(leader));
+            cluster.heal(leader);
+            cluster.time_until(observer, "t", |state| state.leader == id(leader));
+            cluster.sim.run_for(5 * SECOND);
+
+            let start = Instant::now();
+            let writes = cluster.write("t", Acks::Leader);
+            cluster.disturb(leader, LinkFault::Reject);
+            cluster.sim.run_for(4 * SECOND);
+            let count = writes.count();
+            cluster.heal(leader);
+
+            cluster.check_stored_once(leader, "t", count);
+            cluster.watcher.check_no_false_alarm(start, None);
+        });
+    }
+}
+
+#[test]
 fn a_paused_leader_appends_the_acks_0_writes_in_its_sockets_and_keeps_even_a_single_replica() {
     for replicas in [3, 1] {
         on_three("", |cluster| {
