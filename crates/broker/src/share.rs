@@ -7,6 +7,7 @@
 //! | `hosted` | one share partition: its lock, its leadership and its state writes |
 //! | `task` | a share partition's background work: loading, lock timeouts, the ends of waits, repeated writes, noticing resets |
 //! | `read` | finds batches in the log and acquires their records |
+//! | `limits` | divides the memory for jobs, and explains why a share partition takes no new record |
 //! | `dead_letters` | writes undeliverable records to a group's dead-letter queue |
 //! | `discarded` | counts and logs the undeliverable records of groups without such a queue |
 //! | `waiting` | counts the records that wait for their next delivery |
@@ -16,12 +17,14 @@ mod context;
 mod dead_letters;
 mod discarded;
 mod hosted;
+mod limits;
 mod read;
 mod sessions;
 mod task;
 mod waiting;
 
 pub(crate) use context::{ShareContext, ShareGroupConfig};
+pub(crate) use dead_letters::LetterWriters;
 pub(crate) use hosted::{AcknowledgeResponse, HostedShare};
 pub(crate) use read::{AcquiredSlice, ReadOutcome, ShareRead};
 pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionMember, SessionRequest, ShareSessions, TopicIdPartition};

@@ -16,7 +16,7 @@ use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
 use milena_operations::cluster_state::Visibility;
 use milena_operations::groups::{self, PartitionLag};
-use milena_operations::share_waits::Waits;
+use milena_operations::share_waits::{Stopped, Waits};
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
@@ -222,8 +222,12 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
         let lags = if members { None } else { Some(read_lags(admin, &group).await?) };
         let table = lags.as_deref().map_or_else(|| member_table.clone(), offset_table);
         let waits = if group.kind == groups::SHARE { Waits::of_group(admin, id).await } else { None };
+        let stopped = match &lags {
+            Some(lags) if group.kind == groups::SHARE => Stopped::of_group(admin, id, lags).await,
+            _ => Vec::new(),
+        };
         if output.is_table() {
-            show(output, &group, waits.as_ref(), &table, lags.as_deref());
+            show(output, &group, waits.as_ref(), &stopped, &table, lags.as_deref());
         }
         let mut value = json!({
             "group": group.id,
@@ -238,6 +242,9 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
             value["delivery_delay_ms"] = json!(waits.delay_ms);
             value["retry_backoff_ms"] = json!(waits.backoff_ms);
         }
+        if !stopped.is_empty() {
+            value["stopped"] = json!(Vec::from_iter(stopped.iter().map(Stopped::to_string)));
+        }
         if !members {
             value["offsets"] = table.value();
         }
@@ -249,12 +256,22 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
     Ok(results.code())
 }
 
-fn show(output: Output, group: &GroupDescription, waits: Option<&Waits>, table: &Table, lags: Option<&[PartitionLag]>) {
+fn show(
+    output: Output,
+    group: &GroupDescription,
+    waits: Option<&Waits>,
+    stopped: &[Stopped],
+    table: &Table,
+    lags: Option<&[PartitionLag]>,
+) {
     let count = counted(group.members.len() as u64, "member", "members");
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", {}", group.assignor) };
     output.note(&format!("group {} ({}): {}, {count}{assignor}", group.id, group.kind, group.state));
     if let Some(waits) = waits {
         output.note(&format!("  {}", waits.text()));
+    }
+    for stopped in stopped {
+        output.note(&format!("  {stopped}. {}", stopped.advice));
     }
     if let Some(lags) = lags {
         let is_partial = lags.iter().any(|it| it.is_unknown() || it.end.is_none());

@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `api` | the persistent state of a share partition, and the operations on it |
-//! | `batches` | merges overlapping state batches |
+//! | `batches` | merges overlapping state batches, and keeps those of a stored state |
 //! | `states` | the share coordinator: the state machine of `__share_group_state` |
 //! | `partition` | a share partition on its leader: acquisitions, acknowledgements and lock timeouts |
 
@@ -14,6 +14,6 @@ mod states;
 
 pub use api::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
 pub use partition::{
-    Acknowledgement, AcquireLimits, Backoff, DeadLetter, DeliveryRules, Discarded, LogBatch, SharePartition,
+    Acknowledgement, AcquireLimits, Backoff, DeadLetter, DeliveryRules, Discarded, LogBatch, SharePartition, Stop,
 };
 pub use states::{ShareStates, StateRequest, StateSettings};

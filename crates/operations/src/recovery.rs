@@ -15,6 +15,7 @@ use milena_types::Condition;
 use crate::abbreviate;
 pub use crate::brokers;
 use crate::cluster_state::partitions;
+use crate::share_waits::Stopped;
 use crate::space::DirectorySpace;
 use crate::tiers::RemoteReports;
 pub use sick_brokers::SickBroker;
@@ -137,6 +138,8 @@ pub struct Reports {
     pub sick: BTreeMap<i32, SickBroker>,
     /// The brokers that are not replaced early, by reason.
     pub exempt: BTreeMap<String, Vec<i32>>,
+    /// The share partitions that take no new record.
+    pub stopped_shares: Vec<Stopped>,
     /// By broker.
     pub traffic: BTreeMap<i32, Traffic>,
     /// The version of Milena, by broker. Kafka and 0.1.0 report none.
@@ -191,6 +194,7 @@ impl Reports {
         if !response.exemption.is_empty() {
             self.exempt.entry(response.exemption.to_string()).or_default().push(broker);
         }
+        self.stopped_shares.extend(response.stopped_shares.iter().map(Stopped::new));
         for report in &response.sick_brokers {
             self.sick.entry(report.broker_id).or_default().add(broker, report);
         }

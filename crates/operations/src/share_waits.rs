@@ -1,14 +1,23 @@
-//! How long a share group makes its records wait: before their first delivery, and between the others.
+//! How long a share group makes its records wait: before their first delivery, and between the others. And which
+//! partitions take no new record because of that.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
 
-use milena_client::{Admin, Error, Target};
+use milena_client::{Admin, Error, Target, TopicPartition};
 use milena_config::Overrides;
 use milena_config::alter::Resource;
 use milena_config::group_key::{SHARE_DELIVERY_COUNT_LIMIT, SHARE_DELIVERY_DELAY_MS, SHARE_RETRY_BACKOFF_MS};
+use milena_protocol::messages::describe_log_dirs_response::StoppedShare;
 
 use crate::configs::describe;
+use crate::groups::PartitionLag;
+use crate::recovery::Reports;
 use crate::{enumerate, time};
+
+/// A broker that hangs must not hold up the description of a group for long.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A group's settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,6 +80,55 @@ impl Waits {
             parts.push(format!("a failed record waits {waits} between its {} deliveries", self.delivery_limit));
         }
         parts.join("; ")
+    }
+}
+
+/// The partitions of a share group on one broker that one limit keeps from taking new records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stopped {
+    /// The group id.
+    pub group: String,
+    /// The first of them.
+    pub first: TopicPartition,
+    /// Their number.
+    pub count: i32,
+    /// The limit, as a clause.
+    pub reason: String,
+    /// What to do about it.
+    pub advice: String,
+}
+
+impl Stopped {
+    pub(crate) fn new(report: &StoppedShare<'_>) -> Self {
+        Self {
+            group: report.group.to_string(),
+            first: TopicPartition::new(&*report.topic, report.partition),
+            count: report.count,
+            reason: report.reason.to_string(),
+            advice: report.advice.to_string(),
+        }
+    }
+
+    /// Those of one group, if the login may describe the cluster. Only a group that is behind can have any.
+    pub async fn of_group(admin: &Admin, group: &str, lags: &[PartitionLag]) -> Vec<Self> {
+        if lags.iter().all(|it| it.lag <= Some(0)) {
+            return Vec::new();
+        }
+
+        let brokers = Vec::from_iter(admin.client().known().brokers().map(|it| it.id).filter(|id| !admin.skips(*id)));
+        let mut stopped = Reports::read(&admin.within(REPORT_TIMEOUT), &brokers).await.stopped_shares;
+        stopped.retain(|it| it.group == group);
+        stopped
+    }
+}
+
+impl fmt::Display for Stopped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { first, reason, .. } = self;
+        match self.count - 1 {
+            0 => write!(f, "{first} takes no new record: {reason}"),
+            others => write!(f, "{first} and {others} more take no new record: {reason}"),
+        }
     }
 }
 

@@ -61,6 +61,11 @@ pub(crate) trait CoordinatorEngine:
     /// A summary of the loaded state, for logging.
     fn summary(&self) -> String;
 
+    /// The part of its state that counts towards the memory for the jobs of share groups, in bytes.
+    fn job_bytes(&self) -> usize {
+        0
+    }
+
     /// The part of its state that a restore needs.
     fn commits(&self, shared: &Shared) -> Commits;
 

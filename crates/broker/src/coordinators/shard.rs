@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 
 use milena_coordinator::{DeletedTopic, Loader, Ticket};
 use milena_log::{TxnMarker, VerificationGuard};
+use milena_memory::Use;
 use milena_protocol::ErrorCode;
 use milena_remote::backup::CommittedEnd;
 use milena_remote::backup::shutdown::LastState;
@@ -188,7 +189,8 @@ impl<E: CoordinatorEngine> Shard<E> {
         let shard = self.strong();
         let start = move || {
             let _essential = shard.shared.env.fatal().guard("coordinator");
-            let mut active = Active::new(shard.with_input(&shard.moment(), |input| loader.finish(input)));
+            let runtime = shard.with_input(&shard.moment(), |input| loader.finish(input));
+            let mut active = Active::new(runtime, shard.shared.env.memory(Use::ShareJobs).empty());
             // Runs before any request, because a request may refer to a new topic with a deleted topic's name.
             shard.advance(&mut active, |runtime, input| {
                 if !loading.deleted.is_empty()

@@ -57,6 +57,10 @@ impl CoordinatorEngine for ShareStates {
         Commits { offsets: offsets.collect(), ..Commits::default() }
     }
 
+    fn job_bytes(&self) -> usize {
+        self.batch_bytes()
+    }
+
     fn summary(&self) -> String {
         format!("{} share partitions", self.count())
     }

@@ -39,7 +39,7 @@ use crate::path_warnings::PathWarnings;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
 use crate::remote_batches::remote_batches;
 use crate::request_threads::RequestThreads;
-use crate::share::{ShareContext, ShareSessions};
+use crate::share::{LetterWriters, ShareContext, ShareSessions};
 use crate::withdrawal::Withdrawal;
 
 /// What [`register`] leaves for the later steps.
@@ -342,6 +342,7 @@ fn share_sessions(components: &Components) -> Arc<ShareSessions> {
         remote: components.tiering.as_ref().map(|tiering| Arc::clone(tiering.manager.reader())),
         discarded: env.metrics().register(Arc::default()),
         waiting: env.metrics().register(Arc::default()),
+        letter_writers: LetterWriters::new(&env),
         next_warning_ms: 0.into(),
         env,
         metadata,

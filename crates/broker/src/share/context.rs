@@ -14,6 +14,7 @@ use milena_replica::partition::{Isolation, Partition};
 use milena_runtime::{Env, ThreadPool};
 use milena_types::Offset;
 
+use super::LetterWriters;
 use super::discarded::DiscardedRecords;
 use super::waiting::WaitingRecords;
 use crate::coordinators::Coordinators;
@@ -33,6 +34,7 @@ pub(crate) struct ShareContext {
     pub remote: Option<Arc<Reader>>,
     pub discarded: Arc<DiscardedRecords>,
     pub waiting: Arc<WaitingRecords>,
+    pub letter_writers: LetterWriters,
     /// In ticks.
     pub next_warning_ms: AtomicI64,
 }

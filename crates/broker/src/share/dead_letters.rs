@@ -10,6 +10,7 @@ use milena_config::mirror::{State, TopicMirror};
 use milena_config::{Overrides, TopicConfig, group_key};
 use milena_coordinator::share::{DeadLetter, ShareError, SharePartition};
 use milena_io::FileExt;
+use milena_memory::{Lease, Use};
 use milena_metadata::ConfigResource;
 use milena_peers::topic_client::PartitionRef;
 use milena_protocol::ErrorCode;
@@ -19,7 +20,9 @@ use milena_remote::read::{ReadError, Reader};
 use milena_replica::checks::Check;
 use milena_replica::partition::decompressor;
 use milena_replica::partition::{FetchedSlice, Isolation};
+use milena_runtime::Env;
 use milena_types::Offset;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::{HostedShare, ShareContext};
@@ -28,14 +31,30 @@ use super::{HostedShare, ShareContext};
 const ENABLE_KEY: &str = "errors.deadletterqueue.group.enable";
 /// Limit on the records of one batch.
 const MAX_LETTERS: usize = 1_000;
-/// Limit on the size of a batch with several records.
-const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Upper bound on a record's size without its key, value, topic name and group id.
 const RECORD_OVERHEAD: usize = 256;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the letters of a batch wait for tiered storage, before they are written without their records.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+
+/// Limits the batches that are built and sent at a time. They take turns instead of waiting for memory, because that may be
+/// held by the very records that wait for them.
+pub(crate) struct LetterWriters {
+    turns: Semaphore,
+    /// Limit on the size of a batch with several records.
+    max_batch_bytes: usize,
+}
+
+impl LetterWriters {
+    pub(crate) fn new(env: &Env) -> Self {
+        // They get a quarter of the share. A batch exists twice while it is built or sent. The second writer keeps one queue
+        // that hangs from holding up all others.
+        let bytes = env.memory(Use::ShareJobs).limit() / 4;
+        let writers = (bytes.isqrt() / 512).max(2);
+        Self { turns: Semaphore::new(writers), max_batch_bytes: bytes / writers / 2 }
+    }
+}
 
 /// Writes and archives a share partition's dead letters, for ever.
 pub(super) async fn serve(share: &Arc<HostedShare>) {
@@ -48,7 +67,13 @@ pub(super) async fn serve(share: &Arc<HostedShare>) {
         }
         let mut deadline = Instant::now() + RETRY_TIMEOUT;
         let done = loop {
-            match write(share, &letters).await {
+            let queued_at = Instant::now();
+            let turn = share.context.letter_writers.turns.acquire().await;
+            deadline += queued_at.elapsed();
+            let result = Box::pin(write(share, &letters)).await;
+            drop(turn);
+
+            match result {
                 Ok(count) => break count,
                 Err(_) if has_read_only_queue(share) => {
                     tracing::warn!(group = ?share.key.group, partition = %share.partition, "dead letters wait until their queue is no longer a mirror or frozen");
@@ -112,10 +137,12 @@ async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize
         letters: letters.to_vec(),
         builder: BatchBuilder::new(),
         max_bytes: config.max_message_bytes as usize,
+        memory: context.env.memory(Use::ShareJobs).empty(),
     };
     let copies = group.get(group_key::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE);
     // The pool ends with the broker. The error is retriable, so the letters stay for the next leader.
-    let builder = batch.fill(copies).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let LetterBatch { builder, memory: _memory, .. } =
+        batch.fill(copies).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     let count = builder.count() as usize;
     let batch = builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?;
     context.coordinators.dead_letters().queue_append(leader, PartitionRef::named(&name, index), batch).await?;
@@ -154,6 +181,7 @@ struct LetterBatch {
     builder: BatchBuilder,
     /// The queue's `max.message.bytes`.
     max_bytes: usize,
+    memory: Lease,
 }
 
 impl LetterBatch {
@@ -162,7 +190,7 @@ impl LetterBatch {
     }
 
     /// Adds the letters that fit. A letter whose record can't be read gets only its headers. `None` at the shutdown.
-    async fn fill(mut self, copies: bool) -> Option<BatchBuilder> {
+    async fn fill(mut self, copies: bool) -> Option<Self> {
         let share = Arc::clone(&self.share);
         let deadline = Instant::now() + REMOTE_TIMEOUT;
         let mut has_failed = false;
@@ -180,7 +208,7 @@ impl LetterBatch {
             }
             self = share.context.readers.call(move || self.add_letters(copies, remote)).await?;
         }
-        Some(self.builder)
+        Some(self)
     }
 
     /// Adds letters up to one that needs tiered storage. `remote` is that read for the first. May block on the disk.
@@ -234,7 +262,8 @@ impl LetterBatch {
         let HostedShare { key: share, partition, context, .. } = &*self.share;
         let payload = key.unwrap_or_default().len() + value.unwrap_or_default().len();
         let size = RECORD_OVERHEAD + partition.topic.name.len() + share.group.len() + payload;
-        if !self.builder.is_empty() && self.builder.uncompressed_size() + size > self.max_bytes.min(MAX_BATCH_BYTES) {
+        let max_batch_bytes = self.max_bytes.min(context.letter_writers.max_batch_bytes);
+        if !self.builder.is_empty() && self.builder.uncompressed_size() + size > max_batch_bytes {
             return self.letters.clear();
         }
         let [index, offset, count] =
@@ -260,5 +289,6 @@ impl LetterBatch {
             value,
             &headers.map(|(name, text)| (name, Some(text.as_bytes()))),
         );
+        self.memory.resize(2 * self.builder.uncompressed_size());
     }
 }

@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
-use milena_coordinator::share::{Acknowledgement, ShareError, ShareKey, SharePartition, StateOperation, StateResult};
+use milena_coordinator::share::{
+    Acknowledgement, ShareError, ShareKey, SharePartition, StateOperation, StateResult, Stop,
+};
+use milena_memory::{Lease, Use};
 use milena_protocol::ErrorCode;
 use milena_replica::partition::Partition;
 use milena_types::{LeaderEpoch, Offset};
@@ -11,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::discarded::DiscardLog;
-use super::{SessionMember, ShareContext, ShareGroupConfig};
+use super::{SessionMember, ShareContext, ShareGroupConfig, limits};
 use crate::coordinators::Persister;
 
 /// The result of a partition's acknowledgements, or their pending state write.
@@ -32,6 +35,8 @@ pub(crate) struct HostedShare {
     pub(super) dead_letters_due: Notify,
     pub(super) check_due: Notify,
     state: Mutex<HostedState>,
+    /// Its part of the memory for sessions.
+    _memory: Lease,
 }
 
 pub(super) struct HostedState {
@@ -56,6 +61,17 @@ pub(super) struct HostedState {
     /// The group has no session on this broker.
     is_unused: bool,
     discard_log: DiscardLog,
+    /// The engine's part of the memory for jobs.
+    jobs: Lease,
+}
+
+impl HostedState {
+    /// Makes the lease follow the engine, and tells that how far it may grow.
+    fn account(&mut self) {
+        let Ok(Some(engine)) = &mut self.engine else { return self.jobs.resize(0) };
+        self.jobs.resize(engine.bytes());
+        engine.max_bytes = limits::max_bytes(&self.jobs);
+    }
 }
 
 fn respond(waiters: &mut Vec<oneshot::Sender<ErrorCode>>, code: ErrorCode) {
@@ -69,6 +85,7 @@ impl HostedShare {
         partition: &Arc<Partition>,
         context: &Arc<ShareContext>,
         group_changed: &Arc<Notify>,
+        memory: Lease,
     ) -> Arc<Self> {
         let (leader_epoch, writing, queued) = (partition.leader_epoch(), Vec::new(), Vec::new());
         let state = HostedState {
@@ -83,6 +100,7 @@ impl HostedShare {
             queued,
             is_unused: false,
             discard_log: DiscardLog::default(),
+            jobs: context.env.memory(Use::ShareJobs).empty(),
         };
         Arc::new(Self {
             key,
@@ -95,6 +113,7 @@ impl HostedShare {
             dead_letters_due: Notify::new(),
             check_due: Notify::new(),
             state: Mutex::new(state),
+            _memory: memory,
         })
     }
 
@@ -114,6 +133,7 @@ impl HostedShare {
     fn close(&self, state: &mut HostedState, code: ErrorCode) {
         if state.engine.is_ok() {
             state.engine = Err(code);
+            state.account();
             self.context.waiting.update(&mut state.waiting, 0);
             state.discard_log.write(&self.key.group, &self.partition);
             respond(&mut state.writing, code);
@@ -145,9 +165,13 @@ impl HostedShare {
 
     /// Ends the load.
     pub(super) fn activate(&self, loaded: SharePartition) {
-        if let Ok(engine) = &mut self.lock().engine {
+        let mut state = self.lock();
+        if let Ok(engine) = &mut state.engine {
             *engine = Some(loaded);
         }
+        state.account();
+        drop(state);
+
         self.group_changed.notify_waiters();
     }
 
@@ -165,14 +189,25 @@ impl HostedShare {
         self.close(&mut self.lock(), code);
     }
 
-    /// Gives a loaded engine the group's current configs.
+    /// Gives a loaded engine the group's current configs, and its current memory.
     pub(super) fn configure(&self, state: &mut HostedState, config: &ShareGroupConfig) {
+        state.account();
         let Ok(Some(engine)) = &mut state.engine else { return };
         engine.rules = config.rules;
         if config.metadata_end > state.waits_read_at {
             state.waits_read_at = config.metadata_end;
-            (engine.backoff, state.delay_ms) = self.context.waits(&self.key.group, &config.rules, &self.partition);
+            let (backoff, delay_ms) = self.context.waits(&self.key.group, &config.rules, &self.partition);
+            engine.set_backoff(backoff);
+            state.delay_ms = delay_ms;
         }
+    }
+
+    /// The limit that keeps new records from being delivered, if there are any.
+    pub(super) fn stop(&self) -> Option<Stop> {
+        let mut state = self.lock();
+        state.account();
+        let engine = state.engine.as_ref().ok()?.as_ref()?;
+        engine.stop().filter(|_| engine.first_new_offset() < self.partition.high_watermark())
     }
 
     /// Makes the background task wake in time for a lock that begins at `now_ms`, and for the end of the first wait.
@@ -186,7 +221,7 @@ impl HostedShare {
     /// Updates the metric of waiting records.
     pub(super) fn count_waiting(&self, state: &mut HostedState) {
         if let Ok(Some(engine)) = &state.engine
-            && (state.waiting > 0 || engine.has_waits())
+            && state.waiting != engine.waiting()
         {
             self.context.waiting.update(&mut state.waiting, engine.waiting());
         }
@@ -221,6 +256,7 @@ impl HostedShare {
 
     /// Unlocks the state and writes its changes, unless a write is in flight.
     pub(super) fn flush(self: &Arc<Self>, mut state: MutexGuard<'_, HostedState>) {
+        state.account();
         self.report_discarded(&mut state);
 
         let Some(change) = state.engine.iter_mut().flatten().find_map(SharePartition::take_write) else { return };
@@ -254,7 +290,7 @@ impl HostedShare {
         };
         let mut state = self.state.lock();
         self.count_waiting(&mut state);
-        let HostedState { engine: Ok(Some(engine)), writing, is_unused, .. } = &mut *state else { return };
+        let HostedState { engine: Ok(Some(engine)), writing, is_unused, wake_at_ms, .. } = &mut *state else { return };
         let before = engine.next_offset();
         engine.written(result.is_ok());
         respond(writing, code);
@@ -265,8 +301,9 @@ impl HostedShare {
             self.dead_letters_due.notify_one();
         }
         // The next write does not start here, because other reactors could keep this one writing for ever.
-        if engine.needs_write() || *is_unused {
+        if engine.needs_write() || *is_unused || engine.next_due_ms() < *wake_at_ms {
             self.work_due.notify_one();
         }
+        state.account();
     }
 }

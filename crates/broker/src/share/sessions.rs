@@ -8,24 +8,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_acl::{Authorized, kind};
 use milena_coordinator::share::ShareKey;
+use milena_memory::{Exhausted, Lease, Use};
+use milena_protocol::messages::describe_log_dirs_response::StoppedShare;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::partition::Partition;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{HostedShare, ShareContext, ShareGroupConfig, task};
+use super::{HostedShare, ShareContext, ShareGroupConfig, limits, task};
 
 /// The epoch that opens a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// The epoch that closes a session.
 pub(crate) const FINAL_EPOCH: i32 = -1;
-/// Limit on the partitions of all sessions together.
-const MAX_SESSION_PARTITIONS: usize = 1_000_000;
-/// Limit on a session's partitions that do not exist, so that no client can use up the limit of all sessions with them.
+/// The memory of a session without its names and partitions: its member, its entries and the roots of its group's trees.
+const SESSION_BYTES: usize = 1_600;
+/// The memory of a partition in a session, in a tree whose nodes are half full.
+const PARTITION_BYTES: usize = 2 * size_of::<TopicIdPartition>() + 8;
+/// The memory of a loaded share partition without its jobs: its state, its task and the roots of its trees.
+const HOSTED_BYTES: usize = 4_096;
+/// Limit on a session's partitions that do not exist, so that no client can use up the memory of all sessions with them.
 const MAX_UNKNOWN_PARTITIONS: usize = 250;
 
-/// The share partitions that one step of closing a session visits.
-const CLOSE_PAGE: usize = 256;
+/// The share partitions that are visited under the lock.
+const PAGE: usize = 256;
 
 /// A topic id and a partition index.
 pub(crate) type TopicIdPartition = (Uuid, i32);
@@ -72,6 +78,11 @@ struct ShareSession {
     partitions: Arc<BTreeSet<TopicIdPartition>>,
 }
 
+/// The memory of a session with this many partitions.
+fn session_bytes(group: &str, member: &str, partitions: usize) -> usize {
+    SESSION_BYTES + group.len() + member.len() + partitions * PARTITION_BYTES
+}
+
 #[derive(Default)]
 struct GroupSessions {
     sessions: BTreeMap<Arc<str>, ShareSession>,
@@ -79,19 +90,36 @@ struct GroupSessions {
     changed: Arc<Notify>,
 }
 
-#[derive(Default)]
 struct SessionCache {
     groups: BTreeMap<Arc<str>, GroupSessions>,
     by_connection: BTreeMap<ConnectionKey, Arc<SessionMember>>,
-    /// The number of partitions in all sessions.
-    partitions: usize,
+    /// The memory of all sessions. Each share partition has its own lease.
+    memory: Lease,
     /// The number of closed sessions whose records are still being released. They count towards the limit on sessions.
     closing: usize,
 }
 
 impl SessionCache {
+    fn new(memory: Lease) -> Self {
+        Self { groups: BTreeMap::new(), by_connection: BTreeMap::new(), memory, closing: 0 }
+    }
+
     fn session(&mut self, request: &SessionRequest<'_>) -> Option<&mut ShareSession> {
         self.groups.get_mut(request.group.name())?.sessions.get_mut(request.member)
+    }
+
+    /// Checks that there is memory for a request that adds the partitions `new`, and for loading them.
+    fn check_memory(&self, request: &SessionRequest<'_>, new: &[TopicIdPartition]) -> Result<(), Exhausted> {
+        let group = self.groups.get(request.group.name());
+        let unloaded = new.iter().filter(|id| group.is_none_or(|group| !group.shares.contains_key(id))).count();
+        let mut wanted = new.len() * PARTITION_BYTES + unloaded * HOSTED_BYTES;
+
+        if request.epoch == INITIAL_EPOCH {
+            let bytes = |partitions| session_bytes(request.group.name(), request.member, partitions);
+            let replaced = group.and_then(|group| group.sessions.get(request.member));
+            wanted = (wanted + bytes(0)).saturating_sub(replaced.map_or(0, |it| bytes(it.partitions.len())));
+        }
+        if wanted == 0 { Ok(()) } else { self.memory.share().try_take(wanted).map(drop) }
     }
 
     /// Opens a session. If it replaces one, the member keeps its records.
@@ -110,12 +138,13 @@ impl SessionCache {
         self.by_connection.insert(member.connection_key(), Arc::clone(&member));
         let session = ShareSession { member, next_epoch: INITIAL_EPOCH, partitions: Arc::default() };
         group.sessions.insert(Arc::clone(&session.member.id), session);
+        self.memory.resize(self.memory.bytes() + session_bytes(request.group.name(), request.member, 0));
     }
 
     fn remove(&mut self, group: &str, member: &str) -> Option<ShareSession> {
         let session = self.groups.get_mut(group)?.sessions.remove(member)?;
         self.by_connection.remove(&session.member.connection_key());
-        self.partitions -= session.partitions.len();
+        self.memory.resize(self.memory.bytes() - session_bytes(group, member, session.partitions.len()));
         session.member.is_closed.store(true, Ordering::Release);
         session.member.group_changed.notify_waiters();
         Some(session)
@@ -145,7 +174,8 @@ impl milena_api::Guarded for ShareSessions {}
 
 impl ShareSessions {
     pub(crate) fn new(context: ShareContext) -> Arc<Self> {
-        Arc::new(Self { context: Arc::new(context), cache: Mutex::default() })
+        let cache = SessionCache::new(context.env.memory(Use::ShareSessions).empty());
+        Arc::new(Self { context: Arc::new(context), cache: Mutex::new(cache) })
     }
 
     pub(crate) fn group_config(&self, group: &Authorized<'_, kind::Group>) -> ShareGroupConfig {
@@ -163,8 +193,7 @@ impl ShareSessions {
         forgotten: &[TopicIdPartition],
     ) -> Result<Arc<SessionMember>, ErrorCode> {
         let mut cache = self.cache.lock();
-        let (sessions, free) =
-            ((cache.by_connection.len() + cache.closing) as i64, MAX_SESSION_PARTITIONS - cache.partitions);
+        let sessions = (cache.by_connection.len() + cache.closing) as i64;
         let max_sessions = || i64::from(self.context.metadata.config().group_share_max_share_sessions());
         let none = BTreeSet::new();
         let kept = match (cache.session(request), request.epoch) {
@@ -177,10 +206,16 @@ impl ShareSessions {
             (Some(session), epoch) if epoch == session.next_epoch => &*session.partitions,
             (Some(_), _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
         };
+
         let new: Vec<_> = added.iter().filter(|id| !kept.contains(id)).copied().collect();
-        if new.len() > free || self.has_too_many_unknown(kept, &new) {
+        if self.has_too_many_unknown(kept, &new) {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
+        if let Err(error) = cache.check_memory(request, &new) {
+            self.warn_of_memory(request.group.name(), &error);
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
+
         if request.epoch == INITIAL_EPOCH {
             cache.open(request);
         }
@@ -191,8 +226,15 @@ impl ShareSessions {
         let removed = forgotten.iter().filter(|id| request.epoch != INITIAL_EPOCH && partitions.remove(id)).count();
         session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
         let member = Arc::clone(&session.member);
-        cache.partitions = cache.partitions + new.len() - removed;
+        let bytes = cache.memory.bytes() + new.len() * PARTITION_BYTES - removed * PARTITION_BYTES;
+        cache.memory.resize(bytes);
         Ok(member)
+    }
+
+    fn warn_of_memory(&self, group: &str, error: &Exhausted) {
+        if self.context.may_warn() {
+            tracing::warn!(?group, %error, "a share consumer is refused; raise the memory limit, or use fewer consumers");
+        }
     }
 
     /// The number of partitions in a member's session. It checks no rights, and only serves to estimate a request's cost.
@@ -231,7 +273,8 @@ impl ShareSessions {
     /// The share partition of a member's group. Starts loading it if necessary.
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER if the group's last session has just ended.
+    /// NOT_LEADER_OR_FOLLOWER if the group's last session has just ended. UNKNOWN_SERVER_ERROR, as for a failed load, if
+    /// others have taken the memory since the partition was added to the session.
     pub(crate) fn get_or_load(
         self: &Arc<Self>,
         member: &SessionMember,
@@ -243,8 +286,13 @@ impl ShareSessions {
         if let Some(share) = group.shares.get(&id).filter(|share| !share.is_closed()) {
             return Ok(Arc::clone(share));
         }
+
+        let memory = self.context.env.memory(Use::ShareSessions).try_take(HOSTED_BYTES).map_err(|error| {
+            self.warn_of_memory(&member.group, &error);
+            ErrorCode::UNKNOWN_SERVER_ERROR
+        })?;
         let key = ShareKey { group: Arc::clone(&member.group), topic: id.0, partition: id.1 };
-        let share = HostedShare::new(key, partition, &self.context, &group.changed);
+        let share = HostedShare::new(key, partition, &self.context, &group.changed, memory);
         group.shares.insert(id, Arc::clone(&share));
         let (sessions, served) = (Arc::clone(self), Arc::clone(&share));
         self.context.coordinators.persister().spawn_with(Box::new(move || {
@@ -287,17 +335,38 @@ impl ShareSessions {
     /// Releases a closed session's records in a page of its group's share partitions, and evicts those that are unused.
     /// Returns the last of them if more may follow.
     fn release_page(&self, member: &SessionMember, start: Bound<TopicIdPartition>) -> Option<TopicIdPartition> {
-        let cache = self.cache.lock();
-        let page = cache.groups.get(&member.group)?.shares.range((start, Bound::Unbounded)).take(CLOSE_PAGE);
-        let (ids, shares): (Vec<_>, Vec<_>) = page.map(|(id, share)| (*id, Arc::clone(share))).unzip();
-        drop(cache);
-
+        let (ids, shares): (Vec<_>, Vec<_>) = self.page(&member.group, start).into_iter().unzip();
         for share in shares {
             share.release_member(&member.id);
         }
 
         self.cache.lock().evict(&member.group, &ids);
-        ids.get(CLOSE_PAGE - 1).copied()
+        ids.get(PAGE - 1).copied()
+    }
+
+    /// Some of a group's share partitions, from `start` on.
+    fn page(&self, group: &str, start: Bound<TopicIdPartition>) -> Vec<(TopicIdPartition, Arc<HostedShare>)> {
+        let cache = self.cache.lock();
+        let shares = cache.groups.get(group).into_iter().flat_map(|it| it.shares.range((start, Bound::Unbounded)));
+        shares.take(PAGE).map(|(id, share)| (*id, Arc::clone(share))).collect()
+    }
+
+    /// The share partitions that a limit keeps from taking new records, by group and limit. It visits all, so it is not
+    /// for a reactor.
+    pub(crate) fn stopped(&self) -> Vec<StoppedShare<'static>> {
+        let groups = Vec::from_iter(self.cache.lock().groups.keys().cloned());
+
+        let mut stopped = BTreeMap::new();
+        for group in &groups {
+            let mut page = self.page(group, Bound::Unbounded);
+            while let Some(&(last, _)) = page.last() {
+                for (share, stop) in page.iter().filter_map(|(_, share)| Some((share, share.stop()?))) {
+                    stopped.entry((group, stop)).or_insert_with(|| limits::report(share, stop)).count += 1;
+                }
+                page = self.page(group, Bound::Excluded(last));
+            }
+        }
+        stopped.into_values().collect()
     }
 
     /// Closes the sessions that a connection has opened.
@@ -311,5 +380,58 @@ impl ShareSessions {
         for member in others.iter().filter_map(|member| self.remove(member)) {
             self.release_later(member, Bound::Unbounded);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_acl::{Caller, Operation};
+    use milena_memory::Budget;
+
+    use super::*;
+
+    #[test]
+    fn sessions_open_only_within_their_share_and_return_their_memory() {
+        let budget = Budget::new(Some(128 << 20));
+        let share = budget.share(Use::ShareSessions);
+        let mut cache = SessionCache::new(share.empty());
+        let name = "g".repeat(30_000);
+        let members = Vec::from_iter((0..100).map(|number| number.to_string()));
+        let request = |member| SessionRequest {
+            group: Caller::UNRESTRICTED.group(Operation::Read, &name).unwrap(),
+            member,
+            epoch: INITIAL_EPOCH,
+            connection: 0,
+        };
+
+        let partitions = Vec::from_iter((0..1000).map(|index| (Uuid::ONE, index)));
+        assert!(cache.check_memory(&request("0"), &partitions[..100]).is_ok());
+        assert!(cache.check_memory(&request("0"), &partitions).is_err());
+
+        for member in &members {
+            if cache.check_memory(&request(member), &[]).is_ok() {
+                cache.open(&request(member));
+            }
+        }
+        assert!(cache.by_connection.len() < members.len() && share.used() <= share.limit());
+        assert!(cache.check_memory(&request("0"), &[]).is_ok(), "a member can replace its session");
+
+        for member in &members {
+            cache.remove(&name, member);
+        }
+        assert_eq!(share.used(), 0);
+    }
+
+    #[test]
+    fn a_loaded_share_partition_fits_its_lease() {
+        fn size_of_result<A, B, R>(_: impl Fn(A, B) -> R) -> usize {
+            size_of::<R>()
+        }
+        // The roots of the trees of the spans, of their index and of the settled records, and the entry in the group.
+        let trees = 1_700;
+
+        let bytes = size_of::<HostedShare>() + size_of_result(task::run) + trees;
+
+        assert!(bytes <= HOSTED_BYTES, "{bytes}");
     }
 }

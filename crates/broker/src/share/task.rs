@@ -20,9 +20,10 @@ const LOAD_BACKOFF_MS: i64 = 100;
 
 /// Runs until the share partition is closed. `evict` removes it from its group if it is closed or unused.
 pub(super) async fn run(share: &Arc<HostedShare>, evict: &dyn Fn()) {
+    // The rare steps are boxed, so that the task stays small.
     let serve = async {
         loop {
-            match load(share).await {
+            match Box::pin(load(share)).await {
                 Ok(engine) => break share.activate(engine),
                 Err(error) if !Persister::is_retriable(error.code) => return share.fail(&error),
                 Err(error) => {

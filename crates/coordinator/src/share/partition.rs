@@ -1,5 +1,5 @@
 //! A share partition on its leader. The in-flight records are kept as spans of offsets with the same state, so the cost
-//! of a request depends on its ranges and not on its records.
+//! of a request depends on its own ranges, and neither on its records nor on the other spans.
 //!
 //! Acquisitions are not persisted. Every other change is, with one write in flight at a time. A changed span is neither
 //! delivered again nor passed by the start offset until it is written. A failed write is repeated and never rolled back.
@@ -28,10 +28,11 @@ mod acknowledge;
 mod acquire;
 mod backoff;
 mod invariants;
+mod limits;
 mod overdue;
 mod settled;
+mod spans;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -40,9 +41,11 @@ use milena_types::Offset;
 pub use acknowledge::Acknowledgement;
 pub use acquire::{AcquireLimits, LogBatch};
 pub use backoff::Backoff;
+pub use limits::Stop;
 
 use self::overdue::Evidence;
 use self::settled::Settled;
+use self::spans::{Spans, Stage};
 use super::batches::{append, merge};
 use super::{ShareState, StateBatch};
 
@@ -161,19 +164,25 @@ impl Span {
         matches!(self.state, RecordState::Acknowledged | RecordState::Archived)
     }
 
+    /// Whether it is past the delivery limit, and is neither delivered nor complete.
+    fn is_overdue(&self, backoff: &Backoff) -> bool {
+        backoff.is_past_limit(self.delivery_count)
+            && matches!(self.state, RecordState::Available | RecordState::Waiting { .. })
+    }
+
     fn change(&mut self, state: RecordState) {
         self.state = state;
         self.durability = Durability::Changed;
     }
 
-    /// Ends an acquisition without success. `first` is the first offset of this span, and `wait` the time until its next
-    /// delivery.
+    /// Ends an acquisition without success. `first` is the first offset of this span. With `wait_since_ms`, the back-off
+    /// applies.
     fn release(
         &mut self,
         first: Offset,
         rules: &DeliveryRules,
         backoff: &Backoff,
-        wait: Range<i64>,
+        wait_since_ms: Option<i64>,
         released: &mut Released,
     ) {
         let is_overdue = backoff.is_past_limit(self.delivery_count);
@@ -183,11 +192,10 @@ impl Span {
 
         if self.delivery_count >= rules.delivery_limit && !is_overdue {
             self.change(rules.undeliverable(false));
-        } else if wait.is_empty() {
-            self.change(RecordState::Available);
+        } else if let Some(since_ms) = wait_since_ms.filter(|_| backoff.wait_ms(self.delivery_count) > 0) {
+            self.change(RecordState::Waiting { since_ms });
         } else {
-            self.change(RecordState::Waiting { since_ms: wait.start });
-            released.next_due_ms = released.next_due_ms.min(wait.end);
+            self.change(RecordState::Available);
         }
 
         if self.state == RecordState::Archived {
@@ -197,11 +205,9 @@ impl Span {
 }
 
 /// What has become of the released records that are not available.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Released {
     discarded: Discarded,
-    /// When the first wait ends.
-    next_due_ms: i64,
     /// Rises whenever a consumer accepts records.
     acceptances: u64,
 }
@@ -217,12 +223,13 @@ impl Released {
 pub struct SharePartition {
     /// The group's current rules.
     pub rules: DeliveryRules,
-    /// The group's current back-off.
-    pub backoff: Backoff,
+    /// The limit on [`bytes`](Self::bytes), up to which new records are acquired.
+    pub max_bytes: usize,
+    backoff: Backoff,
     state_epoch: i32,
     leader_epoch: i32,
-    /// The in-flight records, by first offset. With the settled ones, they reach from the start offset to `end`.
-    spans: BTreeMap<Offset, Span>,
+    /// The in-flight records. With the settled ones, they reach from the start offset to `end`.
+    spans: Spans,
     settled: Settled,
     /// The first offset that has never been in flight.
     end: Offset,
@@ -248,16 +255,17 @@ impl SharePartition {
 
         let mut partition = Self {
             rules,
+            max_bytes: usize::MAX,
             backoff: Backoff::default(),
             state_epoch,
             leader_epoch,
-            spans: BTreeMap::new(),
+            spans: Spans::default(),
             settled: Settled::default(),
             end: Offset(start_offset),
             needs_write: false,
             progress: (start_offset, delivery_complete_count),
             writing: None,
-            released: Released { discarded: Discarded::default(), next_due_ms: i64::MAX, acceptances: 0 },
+            released: Released::default(),
             delayed_until_ms: None,
             readable_to: Offset::ZERO,
             has_just_retried: false,
@@ -269,13 +277,13 @@ impl SharePartition {
             let end = Offset(batch.last_offset).saturating_add(1);
             partition.extend(end, RecordState::from_wire(&batch, &rules), batch.delivery_count.max(0));
         }
-        partition.settle();
+        partition.forget_passed();
         partition
     }
 
     /// The share-partition start offset: delivery of the records below it is complete.
     pub fn start_offset(&self) -> Offset {
-        self.spans.keys().next().copied().unwrap_or(self.end)
+        self.spans.by_offset().keys().next().copied().unwrap_or(self.end)
     }
 
     /// The first offset that has never been in flight.
@@ -285,11 +293,17 @@ impl SharePartition {
 
     /// Forgets the records below the log start offset. Their acknowledgements still succeed.
     pub fn skip_to(&mut self, log_start: Offset) {
-        self.needs_write |= log_start > self.start_offset();
-        self.split_at(log_start);
-        self.spans = self.spans.split_off(&log_start);
+        if log_start <= self.start_offset() {
+            return;
+        }
+
+        self.spans.split_at(log_start, &self.backoff);
         self.end = self.end.max(log_start);
-        self.settle();
+        while self.start_offset() < log_start {
+            self.spans.remove(self.start_offset(), &self.backoff);
+        }
+        self.needs_write = true;
+        self.forget_passed();
     }
 
     /// The start offset and delivery complete count of the last successful write. Only a reset lowers the stored pair.
@@ -308,7 +322,8 @@ impl SharePartition {
 
     /// Whether the persistent state is all there is, so that the partition can be unloaded.
     pub fn is_idle(&self) -> bool {
-        !self.needs_write && self.writing.is_none() && self.spans.values().all(Span::is_acquirable)
+        let earliest = self.spans.stages_from(Stage::Changed).next();
+        !self.needs_write && self.writing.is_none() && earliest.is_none_or(|(stage, _)| stage >= Stage::Ready)
     }
 
     /// Whether there are changes that no write has taken yet.
@@ -324,12 +339,8 @@ impl SharePartition {
         self.needs_write = false;
 
         let mut batches = Vec::new();
-        let mut complete = self.settled.records();
-        for (first, span) in &mut self.spans {
-            if span.is_complete() {
-                complete += span.end - *first;
-            }
-            if span.durability == Durability::Changed {
+        while let Some(first) = self.spans.next_at(Stage::Changed, Offset::ZERO) {
+            self.spans.update(first, &self.backoff, |span| {
                 span.durability = Durability::Writing;
                 let batch = StateBatch {
                     first_offset: first.0,
@@ -338,9 +349,12 @@ impl SharePartition {
                     delivery_count: span.delivery_count,
                 };
                 append(&mut batches, batch);
-            }
+            });
         }
+        self.settled.close_seams(&mut batches);
 
+        // Beyond its 32 bits, the count makes the lag look larger than it is. Nothing else depends on it.
+        let complete = self.settled.records() + self.spans.totals().complete;
         let start_offset = self.start_offset().0;
         let delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
         self.writing = Some((start_offset, delivery_complete_count));
@@ -363,10 +377,13 @@ impl SharePartition {
             self.needs_write = true;
         }
 
-        for span in self.spans.values_mut().filter(|span| span.durability == Durability::Writing) {
-            span.durability = if succeeded { Durability::Written } else { Durability::Changed };
+        self.settled.written(succeeded);
+        let durability = if succeeded { Durability::Written } else { Durability::Changed };
+        while let Some(first) = self.spans.next_at(Stage::Writing, Offset::ZERO) {
+            let span = self.spans.remove(first, &self.backoff);
+            self.place(first, Span { durability, ..span });
         }
-        self.settle();
+        self.forget_passed();
     }
 
     /// The records that were discarded since the last call.
@@ -376,14 +393,11 @@ impl SharePartition {
 
     /// The records to write to the dead-letter queue, in order.
     pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
-        let archiving = self.spans.iter().filter_map(|(first, span)| match (&span.state, span.durability) {
-            (&RecordState::Archiving { is_rejected }, Durability::Written) => {
-                Some((first.0..span.end.0, span.delivery_count, is_rejected))
-            }
-            _ => None,
-        });
-        archiving.flat_map(|(offsets, delivery_count, is_rejected)| {
-            offsets.map(move |offset| DeadLetter { offset: Offset(offset), delivery_count, is_rejected })
+        let letters = self.spans.stages_from(Stage::Letter).take_while(|(stage, _)| *stage == Stage::Letter);
+        letters.flat_map(|(_, first)| {
+            let Span { end, ref state, delivery_count, .. } = self.spans.by_offset()[&first];
+            let is_rejected = *state == RecordState::Archiving { is_rejected: true };
+            (first.0..end.0).map(move |offset| DeadLetter { offset: Offset(offset), delivery_count, is_rejected })
         })
     }
 
@@ -391,9 +405,8 @@ impl SharePartition {
     pub fn archive(&mut self, letters: &[DeadLetter]) {
         for run in letters.chunk_by(|a, b| a.offset + 1 == b.offset) {
             let first = run[0].offset;
-            for span in self.spans_in(first..first + run.len() as i64) {
-                span.change(RecordState::Archived);
-            }
+            let offsets = first..first + run.len() as i64;
+            self.spans.update_range(offsets, &self.backoff, |_, span| span.change(RecordState::Archived));
             self.needs_write = true;
         }
         self.assert_invariants();
@@ -410,38 +423,22 @@ impl SharePartition {
                 acquisition: self.end..end,
                 evidence: Evidence::None,
             };
-            self.spans.insert(self.end, span);
+            self.place(self.end, span);
             self.end = end;
         }
     }
 
-    /// Splits the span that has `offset`, so that one begins there.
-    fn split_at(&mut self, offset: Offset) {
-        if let Some((_, span)) = self.spans.range_mut(..offset).next_back().filter(|(_, span)| span.end > offset) {
-            let rest = span.clone();
-            span.end = offset;
-            self.spans.insert(offset, rest);
+    /// Adds a span. One that is complete and written is settled, or the start offset passes it if no other precedes it.
+    fn place(&mut self, first: Offset, span: Span) {
+        if !span.is_complete() || span.durability != Durability::Written {
+            self.spans.insert(first, span, &self.backoff);
+        } else if self.start_offset() < first {
+            self.settled.add(first..span.end, (span.delivery_count, span.state.to_wire()));
         }
     }
 
-    /// The spans of exactly these offsets, as far as they are in flight.
-    fn spans_in(&mut self, offsets: Range<Offset>) -> impl Iterator<Item = &mut Span> {
-        self.split_at(offsets.start);
-        self.split_at(offsets.end);
-        self.spans.range_mut(offsets).map(|(_, span)| span)
-    }
-
-    /// Removes the spans that are complete and written. The start offset passes those that no other precedes.
-    fn settle(&mut self) {
-        let mut follows_open = false;
-        self.spans.retain(|first, span| {
-            let is_open = !span.is_complete() || span.durability != Durability::Written;
-            if follows_open && !is_open {
-                self.settled.add(*first..span.end, (span.state.to_wire(), span.delivery_count));
-            }
-            follows_open |= is_open;
-            is_open
-        });
+    /// Call after the start offset may have moved.
+    fn forget_passed(&mut self) {
         self.settled.forget_below(self.start_offset());
         self.assert_invariants();
     }

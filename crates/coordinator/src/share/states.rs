@@ -26,7 +26,7 @@ use milena_protocol::messages::{
 use milena_protocol::{DecodeError, ErrorCode, Uuid};
 use milena_types::Offset;
 
-use super::batches::merge;
+use super::batches::{Batches, merge};
 use super::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
 use crate::convert_state_batches;
 use crate::cost::MAX_CHEAP_ITEMS;
@@ -93,13 +93,16 @@ pub struct ShareStates {
     end_offset: Offset,
     /// The number of states whose last snapshot is a cold one.
     copies: usize,
+    /// The number of batches in all states.
+    batches: usize,
     scans: scans::Scans,
 }
 
 #[derive(Default)]
 struct StoredState {
-    /// The last snapshot, with the later updates applied.
+    /// The last snapshot, with the later updates applied. Its batches are in the next field.
     value: ShareSnapshotValue,
+    batches: Batches,
     /// The offset of that snapshot, from which the log is needed.
     snapshot_offset: Offset,
     /// The number of updates since that snapshot.
@@ -123,7 +126,18 @@ impl StoredState {
 
     fn next_snapshot(&self, write_timestamp: i64) -> ShareSnapshotValue {
         let snapshot_epoch = self.value.snapshot_epoch.wrapping_add(1);
-        ShareSnapshotValue { snapshot_epoch, write_timestamp, ..self.value.clone() }
+        ShareSnapshotValue {
+            snapshot_epoch,
+            write_timestamp,
+            state_batches: self.batches.to_vec(),
+            ..self.value.clone()
+        }
+    }
+
+    /// Whether the next change is written as a snapshot. A large state takes about as many updates as it has batches, so
+    /// that its snapshots add a constant cost to each.
+    fn is_snapshot_due(&self, settings: &StateSettings) -> bool {
+        self.updates >= settings.updates_per_snapshot.max(self.batches.len().saturating_sub(MAX_CHEAP_ITEMS) as i64)
     }
 
     /// Adds the record of a change: an update, or a snapshot if there are enough updates.
@@ -144,19 +158,22 @@ impl StoredState {
             state_batches: convert_state_batches!(merge(change.batches, start_offset) => share_update_value::StateBatch),
         };
 
-        if self.updates < cx.settings().updates_per_snapshot {
+        if !self.is_snapshot_due(cx.settings()) {
             let ShareSnapshotKey { group_id, topic_id, partition } = snapshot_key(key);
             return records.put(&ShareUpdateKey { group_id, topic_id, partition }, &update, VALUE_VERSION);
         }
 
         let now_ms = cx.now().wall_ms;
         let mut snapshot = ShareSnapshotValue { create_timestamp: now_ms, ..self.next_snapshot(now_ms) };
-        apply_update(&mut snapshot, &update);
+        update_fields(&mut snapshot, &update);
+        snapshot.state_batches.extend(convert_state_batches!(update.state_batches => StateBatch));
+        snapshot.state_batches = merge(snapshot.state_batches, snapshot.start_offset);
         records.put(&snapshot_key(key), &snapshot, VALUE_VERSION);
     }
 }
 
-fn apply_update(value: &mut ShareSnapshotValue, update: &ShareUpdateValue) {
+/// Applies an update, apart from its batches.
+fn update_fields(value: &mut ShareSnapshotValue, update: &ShareUpdateValue) {
     // In an update, -1 means that the field is unchanged.
     if update.start_offset != -1 {
         value.start_offset = update.start_offset;
@@ -165,9 +182,6 @@ fn apply_update(value: &mut ShareSnapshotValue, update: &ShareUpdateValue) {
         value.leader_epoch = update.leader_epoch;
     }
     value.delivery_complete_count = update.delivery_complete_count;
-
-    value.state_batches.extend(convert_state_batches!(update.state_batches => StateBatch));
-    value.state_batches = merge(std::mem::take(&mut value.state_batches), value.start_offset);
 }
 
 fn snapshot_key(key: &ShareKey) -> ShareSnapshotKey<'_> {
@@ -178,6 +192,11 @@ impl ShareStates {
     /// The number of share partitions.
     pub fn count(&self) -> usize {
         self.all.len()
+    }
+
+    /// The memory of their batches.
+    pub fn batch_bytes(&self) -> usize {
+        self.batches * Batches::ENTRY_BYTES
     }
 
     /// The start offset of each share partition, or -1 if it has none yet.
@@ -245,7 +264,7 @@ impl ShareStates {
                 if leader_epoch != stored.value.leader_epoch {
                     stored.record(key, summary.clone(), records, cx);
                 }
-                return Ok(ShareState { batches: stored.value.state_batches.clone(), ..summary });
+                return Ok(ShareState { batches: stored.batches.to_vec(), ..summary });
             }
 
             (StateOperation::Write(_), Some(_)) if self.replaced.contains_key(key) => {
@@ -301,22 +320,30 @@ impl Engine for ShareStates {
         let ShareSnapshotKey { group_id, topic_id, partition } = decode(record.key, 0)?;
         let key = ShareKey { group: group_id.into(), topic: topic_id, partition };
         let Some((version, value)) = versioned(record.value)? else {
-            self.copies -= usize::from(self.all.remove(&key).is_some_and(|stored| stored.is_copy()));
+            if let Some(stored) = self.all.remove(&key) {
+                self.copies -= usize::from(stored.is_copy());
+                self.batches -= stored.batches.len();
+            }
             return Ok(());
         };
 
         // A pruned log may begin with updates, which a later snapshot or tombstone replaces.
         let stored = self.all.entry(key).or_default();
+        let batches_before = stored.batches.len();
         if record.kind == SNAPSHOT {
             self.copies -= usize::from(stored.is_copy());
             stored.value = decode(value, version)?;
             self.copies += usize::from(stored.is_copy());
+            stored.batches = Batches::of(std::mem::take(&mut stored.value.state_batches), stored.value.start_offset);
             stored.snapshot_offset = record.offset;
             stored.updates = 0;
         } else {
-            apply_update(&mut stored.value, &decode(value, version)?);
+            let update = decode(value, version)?;
+            update_fields(&mut stored.value, &update);
+            stored.batches.apply(stored.value.start_offset, convert_state_batches!(update.state_batches => StateBatch));
             stored.updates += 1;
         }
+        self.batches = self.batches + stored.batches.len() - batches_before;
         stored.max_leader_epoch = stored.max_leader_epoch.max(stored.value.leader_epoch);
         Ok(())
     }
@@ -373,13 +400,18 @@ impl Engine for ShareStates {
         }
     }
 
-    fn is_cheap(&self, request: &StateRequest<'_>, _: &StateSettings, _: Now) -> bool {
+    fn is_cheap(&self, request: &StateRequest<'_>, settings: &StateSettings, _: Now) -> bool {
         let StateRequest::Apply(key, operation) = request else { return false };
-        let stored = || self.all.get(key).map_or(0, |stored| stored.value.state_batches.len());
+        let Some(stored) = self.all.get(key) else { return true };
+        let is_small = |added: usize| stored.batches.len() + added <= MAX_CHEAP_ITEMS;
         match operation {
-            StateOperation::Read { .. } => stored() <= MAX_CHEAP_ITEMS,
-            StateOperation::Write(change) => stored() + change.batches.len() <= MAX_CHEAP_ITEMS,
-            StateOperation::Initialize { .. } | StateOperation::Delete | StateOperation::Summary => true,
+            StateOperation::Write(ShareState { start_offset, batches, .. }) => {
+                is_small(batches.len())
+                    || (!stored.is_snapshot_due(settings)
+                        && stored.batches.visits_at_most(MAX_CHEAP_ITEMS, *start_offset, batches))
+            }
+            StateOperation::Read { .. } | StateOperation::Initialize { .. } | StateOperation::Delete => is_small(0),
+            StateOperation::Summary => true,
         }
     }
 

@@ -20,6 +20,10 @@ fn queue(configs: &str) -> (Server, String) {
 
 /// Returns the offsets and delivery counts of the next records. The worker fails the job at offset 0.
 pub(super) fn work(server: &Server, count: usize) -> Vec<(i64, i16)> {
+    work_and_fail(server, count, |offset| offset == 0)
+}
+
+fn work_and_fail(server: &Server, count: usize, fails: fn(i64) -> bool) -> Vec<(i64, i16)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let client = Client::builder().bootstrap_servers(&server.addr().to_string()).build().unwrap();
@@ -31,7 +35,7 @@ pub(super) fn work(server: &Server, count: usize) -> Vec<(i64, i16)> {
         while delivered.len() < count {
             let records = consumer.poll(TIMEOUT).await.unwrap().expect("records");
             for record in &records {
-                let kind = if record.offset == 0 { AcknowledgeType::Release } else { AcknowledgeType::Accept };
+                let kind = if fails(record.offset) { AcknowledgeType::Release } else { AcknowledgeType::Accept };
                 consumer.acknowledge(&records, record.offset, kind).unwrap();
                 delivered.push((record.offset, records.delivery_count(record.offset).unwrap()));
             }
@@ -59,6 +63,20 @@ fn a_failed_record_waits_without_workers_and_the_others_pass_it() {
     await_metrics(&metrics, &[(WAITING, 1)]);
     run(&server, "topic delete jobs");
     await_metrics(&metrics, &[(WAITING, 0)]);
+}
+
+#[test]
+fn a_partition_that_waiting_records_stop_is_reported() {
+    let (server, _) = queue("milena.share.retry.backoff.ms=1d share.partition.max.record.locks=100");
+    produce(&server, "jobs", &"job\n".repeat(100));
+    work_and_fail(&server, 100, |_| true);
+    assert!(!outcome(&server, "doctor").1.contains("no new record"));
+
+    produce(&server, "jobs", "job\n");
+
+    let reason = "jobs-0 takes no new record: records in their back-off fill share.partition.max.record.locks";
+    assert_output(&server, "group describe workers", 0, reason);
+    assert!(outcome(&server, "doctor").1.contains(&format!("in the share group workers, {reason}")));
 }
 
 #[test]

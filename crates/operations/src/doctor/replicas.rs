@@ -19,8 +19,16 @@ pub(super) fn check(reports: &Reports, findings: &mut Findings) {
         let ids = Vec::from_iter(brokers.iter().map(i32::to_string)).join(", ");
         let subject = if brokers.len() == 1 { format!("broker {ids} has") } else { format!("brokers {ids} have") };
         let advice = "Such a broker is replaced only when it stops cleanly or restarts, or its session expires, as in Kafka. \
-             `milena client list` shows the acks of each producer.";
+             After a return alone, a dead process is still replaced at once. `milena client list` shows the acks of each producer.";
         findings.add(Level::Note, "failover", format!("{subject} Kafka's timeouts, because of {reason}"), advice);
+    }
+    for stopped in &reports.stopped_shares {
+        findings.add(
+            Level::Warning,
+            "groups",
+            format!("in the share group {}, {stopped}", stopped.group),
+            &stopped.advice,
+        );
     }
     for (condition, message) in reports.summaries() {
         let level = match condition.impact() {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use milena_coordinator::{Input, Now, Runtime, Ticket};
 use milena_io::Rng;
 use milena_log::{LogError, TxnMarker, VerificationGuard};
+use milena_memory::Lease;
 use milena_protocol::ErrorCode;
 use milena_records::{BatchMut, TimestampType};
 use milena_replica::partition::{AppendError, CommitTicket};
@@ -28,6 +29,8 @@ pub(super) struct Active<E: CoordinatorEngine> {
     deadlines: BTreeMap<(i64, Ticket), Offset>,
     tickets: u64,
     held: Vec<Held<E::Reply>>,
+    /// Stored state cannot be refused. Beyond the share, it stops this node's share partitions instead.
+    jobs: Lease,
 }
 
 /// A reply that waits because this broker may have been replaced.
@@ -73,13 +76,14 @@ impl<E: CoordinatorEngine> Drop for PanicWatch<'_, E> {
 }
 
 impl<E: CoordinatorEngine> Active<E> {
-    pub(super) fn new(runtime: Runtime<E>) -> Box<Self> {
+    pub(super) fn new(runtime: Runtime<E>, jobs: Lease) -> Box<Self> {
         Box::new(Self {
             runtime,
             waiting: FxHashMap::default(),
             deadlines: BTreeMap::new(),
             tickets: 0,
             held: Vec::new(),
+            jobs,
         })
     }
 
@@ -272,6 +276,7 @@ impl<E: CoordinatorEngine> Shard<E> {
                 runtime.committed(input, self.high_watermark());
             }
         });
+        active.jobs.resize(runtime.engine().job_bytes());
 
         let mut own_reply = None;
         for (ticket, reply) in runtime.take_replies() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_protocol::ErrorCode;
 use milena_types::Offset;
 
+use super::spans::Stage;
 use super::{RecordState, SharePartition};
 use crate::share::ShareError;
 
@@ -87,23 +88,16 @@ impl SharePartition {
             // A renewal needs no write, because locks are not persisted.
             has_changed |= kind != RENEW;
             self.released.acceptances += u64::from(kind == ACCEPT);
-            self.split_at(offsets.start);
-            self.split_at(offsets.end);
-            for (first, span) in self.spans.range_mut(offsets) {
-                match (kind, &mut span.state) {
-                    (GAP, _) => span.change(RecordState::Archived),
-                    (ACCEPT, _) => span.change(RecordState::Acknowledged),
-                    (RELEASE, _) => {
-                        let wait = now_ms..now_ms + self.backoff.wait_ms(span.delivery_count);
-                        span.release(*first, &rules, &self.backoff, wait, &mut self.released);
-                    }
-                    (REJECT, _) => span.change(rules.undeliverable(true)),
-                    (RENEW, RecordState::Acquired { deadline_ms, .. }) => {
-                        *deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
-                    }
-                    (_, state) => unreachable!("acknowledge type {kind} for a record that is {state:?}"),
+            self.spans.update_range(offsets, &self.backoff, |first, span| match (kind, &mut span.state) {
+                (GAP, _) => span.change(RecordState::Archived),
+                (ACCEPT, _) => span.change(RecordState::Acknowledged),
+                (RELEASE, _) => span.release(first, &rules, &self.backoff, Some(now_ms), &mut self.released),
+                (REJECT, _) => span.change(rules.undeliverable(true)),
+                (RENEW, RecordState::Acquired { deadline_ms, .. }) => {
+                    *deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
                 }
-            }
+                (_, state) => unreachable!("acknowledge type {kind} for a record that is {state:?}"),
+            });
         }
 
         self.needs_write |= has_changed;
@@ -121,7 +115,7 @@ impl SharePartition {
         for batch in batches {
             let first = Offset(batch.first_offset);
             let last = Offset(batch.last_offset);
-            if self.spans.is_empty() {
+            if self.spans.first().is_none() {
                 return invalid("no record of the partition is acquired");
             }
             if last >= self.end {
@@ -134,7 +128,7 @@ impl SharePartition {
 
             // The member's spans must join, from the last offset back. A gap between two has settled records.
             let mut held_from = last + 1;
-            for (start, span) in self.spans.range(..=last).rev() {
+            for (start, span) in self.spans.by_offset().range(..=last).rev() {
                 if held_from <= first || span.end < held_from || !is_held(&span.state) {
                     break;
                 }
@@ -156,34 +150,43 @@ impl SharePartition {
     /// Releases the records that were acquired with this very `Arc`. Those of the member's next session, which has another
     /// one, stay acquired. A record in its first delivery does not wait, so that a deployment delays no fresh one.
     pub fn release_member(&mut self, member: &Arc<str>, now_ms: i64) {
-        self.release_if(now_ms, 2, &mut |holder, _| std::ptr::eq(holder, &**member));
+        let is_own = |first: &Offset| match &self.spans.by_offset()[first].state {
+            RecordState::Acquired { member: holder, .. } => Arc::ptr_eq(holder, member),
+            _ => false,
+        };
+        let own = Vec::from_iter(self.locks().map(|(_, first)| first).filter(is_own));
+
+        for first in own {
+            self.unlock(first, now_ms, 2);
+        }
+        self.assert_invariants();
     }
 
     /// Releases the records whose locks have expired, and returns when the next lock expires.
     pub fn expire_locks(&mut self, now_ms: i64) -> Option<i64> {
-        let mut next = None;
-        self.release_if(now_ms, 1, &mut |_, deadline_ms| {
+        loop {
+            let (deadline_ms, first) = self.locks().next()?;
             if deadline_ms > now_ms {
-                next = Some(deadline_ms.min(next.unwrap_or(i64::MAX)));
+                return Some(deadline_ms);
             }
-            deadline_ms <= now_ms
-        });
-        next
+            self.unlock(first, now_ms, 1);
+        }
     }
 
-    /// Releases the acquired records for which `condition` holds. It gets the member and the lock's deadline. They
-    /// wait if they have had `waits_from` deliveries.
-    fn release_if(&mut self, now_ms: i64, waits_from: i16, condition: &mut dyn FnMut(&str, i64) -> bool) {
-        for (first, span) in &mut self.spans {
-            if let RecordState::Acquired { member, deadline_ms } = &span.state
-                && condition(member, *deadline_ms)
-            {
-                let count = span.delivery_count;
-                let wait_ms = if count >= waits_from { self.backoff.wait_ms(count) } else { 0 };
-                span.release(*first, &self.rules, &self.backoff, now_ms..now_ms + wait_ms, &mut self.released);
-                self.needs_write = true;
-            }
-        }
-        self.assert_invariants();
+    /// The deadlines and first offsets of the acquired spans, in that order.
+    fn locks(&self) -> impl Iterator<Item = (i64, Offset)> {
+        self.spans.stages_from(Stage::Held(i64::MIN)).map_while(|(stage, first)| match stage {
+            Stage::Held(deadline_ms) => Some((deadline_ms, first)),
+            _ => None,
+        })
+    }
+
+    /// Releases an acquired span. It waits if it has had `waits_from` deliveries.
+    fn unlock(&mut self, first: Offset, now_ms: i64, waits_from: i16) {
+        self.spans.update(first, &self.backoff, |span| {
+            let wait_since_ms = (span.delivery_count >= waits_from).then_some(now_ms);
+            span.release(first, &self.rules, &self.backoff, wait_since_ms, &mut self.released);
+        });
+        self.needs_write = true;
     }
 }

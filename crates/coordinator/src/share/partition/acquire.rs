@@ -6,14 +6,11 @@ use std::sync::Arc;
 use milena_protocol::messages::share_fetch_response::AcquiredRecords;
 use milena_types::Offset;
 
+use super::spans::Stage;
 use super::{RecordState, SharePartition, Span};
 
 /// Limit on the offsets by which completing a batch exceeds the limits of a fetch and of the in-flight records.
 const MAX_OVERSHOOT: i64 = 10_000;
-/// With this many spans and settled runs, a sparse state takes no new record, so that its snapshot fits one batch.
-pub(super) const MAX_SPANS: usize = 10_000;
-/// Limit on the offsets of a sparse state, because the complete ones are stored as a count of 32 bits.
-pub(super) const MAX_WIDTH: i64 = i32::MAX as i64 - MAX_OVERSHOOT;
 /// A read of a sparse state skips no more offsets in a row, because the response would have their bytes too.
 const MAX_SKIPPED: i64 = 64;
 
@@ -140,30 +137,19 @@ impl<'a> Acquirer<'a> {
 }
 
 impl SharePartition {
-    /// How many more offsets may be in flight.
-    pub(super) fn capacity(&self) -> i64 {
-        let width = self.end - self.start_offset();
-        if self.delayed_until_ms.is_some() {
-            return 0;
+    /// The first span from `from` on that can be acquired.
+    fn next_acquirable(&self, from: Offset, skips_overdue: bool) -> Option<Offset> {
+        let ready = self.spans.next_at(Stage::Ready, from);
+        if skips_overdue || self.spans.totals().overdue == 0 {
+            return ready;
         }
-        if !self.is_sparse() {
-            return self.rules.max_in_flight - width;
-        }
-
-        let (overdue, ranges) = self.overdue_and_ranges();
-        let in_flight = width - self.settled.records() - overdue;
-        let limit = if ranges < MAX_SPANS { self.rules.max_in_flight } else { self.needs_probe(ranges).into() };
-        (limit - in_flight).min(MAX_WIDTH - width)
-    }
-
-    fn acquirable_from(&self, from: Offset, skips_overdue: bool) -> impl Iterator<Item = (&Offset, &Span)> {
-        self.spans.range(from..).filter(move |(_, it)| it.is_acquirable() && !(skips_overdue && self.is_overdue(it)))
+        ready.into_iter().chain(self.spans.next_at(Stage::Retry, from)).min()
     }
 
     /// The first offset that can be acquired; `None` at the limit of in-flight records, or before a delayed one.
     pub fn next_offset(&self) -> Option<Offset> {
-        let in_flight = self.acquirable_from(Offset::ZERO, self.skips_overdue()).next();
-        in_flight.map(|(first, _)| *first).or_else(|| (self.capacity() > 0).then_some(self.end))
+        let in_flight = self.next_acquirable(Offset::ZERO, self.skips_overdue());
+        in_flight.or_else(|| (self.capacity() > 0).then_some(self.end))
     }
 
     /// The offsets whose batches [`acquire`](Self::acquire) needs, from the [next offset](Self::next_offset) on.
@@ -173,20 +159,22 @@ impl SharePartition {
         let mut reached = from;
         let is_sparse = self.is_sparse();
         let is_far = |next: Offset, reached: Offset| is_sparse && next - reached > MAX_SKIPPED;
-        for (first, span) in self.acquirable_from(from, self.skips_overdue()) {
-            if is_far(*first, reached) {
+        let skips_overdue = self.skips_overdue();
+        while let Some(first) = self.next_acquirable(reached, skips_overdue) {
+            let span = &self.spans.by_offset()[&first];
+            if is_far(first, reached) {
                 return Some(from..reached);
             }
-            if self.is_overdue(span) {
+            if span.is_overdue(&self.backoff) {
                 // It is delivered alone.
                 return Some(from..reached.max(from + 1));
             }
-            if span.end - *first >= left {
+            if span.end - first >= left {
                 // A redelivery may exceed the limit, up to the end of the earlier acquisition.
-                let end = if span.delivery_count == 0 { *first + left } else { span.acquisition.end };
+                let end = if span.delivery_count == 0 { first + left } else { span.acquisition.end };
                 return Some(from..end);
             }
-            left -= span.end - *first;
+            left -= span.end - first;
             reached = span.end;
         }
         if is_far(self.end, reached) {
@@ -228,7 +216,7 @@ impl SharePartition {
 
         let mut first = from;
         loop {
-            first = self.acquirable_from(first, skips_overdue).next().map_or(self.end, |(first, _)| *first);
+            first = self.next_acquirable(first, skips_overdue).unwrap_or(self.end);
             if first >= read_end {
                 break;
             }
@@ -237,12 +225,13 @@ impl SharePartition {
             // redelivery.
             if first == self.end && capacity > 0 && acquirer.budget > 0 && acquirer.throttle.is_none() {
                 acquirer.budget = acquirer.budget.min(capacity);
-                self.extend(acquirer.rounded_end(first).min(read_end), RecordState::Available, 0);
+                let affordable_end = first.saturating_add(self.memory_capacity());
+                self.extend(acquirer.rounded_end(first).min(read_end).min(affordable_end), RecordState::Available, 0);
             }
 
-            let Some(span) = self.spans.get(&first) else { break };
+            let Some(span) = self.spans.by_offset().get(&first) else { break };
             let Some(end) = acquirer.choose_end(first, span, self.rules.delivery_limit) else { break };
-            self.has_just_retried |= self.is_overdue(span);
+            self.has_just_retried |= span.is_overdue(&self.backoff);
             first = self.deliver(first..end.min(read_end), &mut acquirer);
         }
 
@@ -255,16 +244,18 @@ impl SharePartition {
 
     /// Archives the available offsets that compaction has removed.
     fn archive_gap(&mut self, gap: Range<Offset>) {
-        if self.spans.is_empty() {
+        if self.spans.first().is_none() {
             // With no record in flight, the start offset moves past the gap.
             self.end = gap.end;
             return;
         }
 
         self.extend(gap.end, RecordState::Available, 0);
-        for span in self.spans_in(gap).filter(|span| span.is_acquirable()) {
-            span.change(RecordState::Archived);
-        }
+        self.spans.update_range(gap, &self.backoff, |_, span| {
+            if span.is_acquirable() {
+                span.change(RecordState::Archived);
+            }
+        });
         self.needs_write = true;
     }
 
@@ -281,7 +272,7 @@ impl SharePartition {
         }
 
         self.needs_write |= is_aborted;
-        for span in self.spans_in(first..end) {
+        self.spans.update_range(first..end, &self.backoff, |_, span| {
             if span.delivery_count == 0 && !acquirer.limits.is_strict {
                 span.acquisition = first..end;
             }
@@ -290,7 +281,7 @@ impl SharePartition {
             } else {
                 acquirer.take(first, span);
             }
-        }
+        });
         end
     }
 }

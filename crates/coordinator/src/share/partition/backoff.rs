@@ -1,5 +1,8 @@
 //! The waits between the deliveries of a record. They are kept only in memory, so a new leader delivers at once.
 
+use milena_types::Offset;
+
+use super::spans::Stage;
 use super::{RecordState, SharePartition};
 
 /// How a group spaces out the deliveries of a record.
@@ -33,6 +36,14 @@ impl Backoff {
 }
 
 impl SharePartition {
+    /// Sets the group's current back-off. It counts also for the waits that have begun.
+    pub fn set_backoff(&mut self, backoff: Backoff) {
+        if backoff != self.backoff {
+            self.spans.reindex(&backoff);
+            self.backoff = backoff;
+        }
+    }
+
     /// Whether records may be waiting for long.
     pub fn has_waits(&self) -> bool {
         !self.backoff.waits_ms.is_empty() || self.is_sparse()
@@ -40,29 +51,29 @@ impl SharePartition {
 
     /// The number of records that wait for their next delivery.
     pub fn waiting(&self) -> i64 {
-        let waiting = self.spans.iter().filter(|(_, span)| matches!(span.state, RecordState::Waiting { .. }));
-        waiting.map(|(first, span)| span.end - *first).sum()
+        self.spans.totals().waiting
     }
 
-    /// When [`end_waits`](Self::end_waits) has something to do.
+    /// When [`end_waits`](Self::end_waits) has something to do. A wait counts once its release is written.
     pub fn next_due_ms(&self) -> i64 {
-        self.released.next_due_ms.min(self.delayed_until_ms.unwrap_or(i64::MAX))
+        self.first_wait().map_or(i64::MAX, |(due_ms, _)| due_ms).min(self.delayed_until_ms.unwrap_or(i64::MAX))
     }
 
-    /// Makes the records that are due available. The current settings count, also for waits that have begun.
+    /// Makes the records that are due available.
     pub fn end_waits(&mut self, now_ms: i64) {
         self.delayed_until_ms.take_if(|due_ms| *due_ms <= now_ms);
 
-        self.released.next_due_ms = i64::MAX;
-        for span in self.spans.values_mut() {
-            let RecordState::Waiting { since_ms } = span.state else { continue };
-            let due_ms = since_ms + self.backoff.wait_ms(span.delivery_count);
-            if due_ms <= now_ms {
-                // Both states are stored alike, so this needs no write.
-                span.state = RecordState::Available;
-            } else {
-                self.released.next_due_ms = self.released.next_due_ms.min(due_ms);
-            }
+        while let Some((_, first)) = self.first_wait().filter(|(due_ms, _)| *due_ms <= now_ms) {
+            // Both states are stored alike, so this needs no write.
+            self.spans.update(first, &self.backoff, |span| span.state = RecordState::Available);
+        }
+    }
+
+    /// The end of the wait that ends first, and the first offset of its span.
+    fn first_wait(&self) -> Option<(i64, Offset)> {
+        match self.spans.stages_from(Stage::Waiting(i64::MIN)).next()? {
+            (Stage::Waiting(due_ms), first) => Some((due_ms, first)),
+            _ => None,
         }
     }
 }

@@ -2,10 +2,13 @@
 
 use super::{Durability, RecordState, SharePartition};
 
+/// A larger state is not checked, because each of its many events would visit all of it.
+const MAX_CHECKED_SPANS: usize = 500;
+
 impl SharePartition {
     /// Checks the whole state, in builds with debug assertions.
     pub(super) fn assert_invariants(&self) {
-        if !cfg!(debug_assertions) {
+        if !cfg!(debug_assertions) || self.spans.by_offset().len() > MAX_CHECKED_SPANS {
             return;
         }
 
@@ -17,7 +20,7 @@ impl SharePartition {
                 *next = run.end;
             }
         };
-        for (first, span) in &self.spans {
+        for (first, span) in self.spans.by_offset() {
             assert!(*first == next && *first < span.end, "the spans do not join at {next}: {self:?}");
             next = span.end;
             pass_settled(&mut next);
@@ -34,6 +37,7 @@ impl SharePartition {
                 assert!(span.delivery_count > 0, "the delivery of {first} is not counted: {self:?}");
             }
         }
+        assert!(self.spans.is_indexed(&self.backoff), "the index is outdated: {self:?}");
         assert_eq!(next, self.end, "the spans end early: {self:?}");
         assert_eq!(self.settled.runs().map(|run| run.end - run.start).sum::<i64>(), self.settled.records());
     }

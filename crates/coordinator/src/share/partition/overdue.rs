@@ -14,11 +14,12 @@
 
 use milena_types::Offset;
 
-use super::acquire::{MAX_SPANS, MAX_WIDTH};
+use super::limits::MAX_RANGES;
+use super::spans::Stage;
 use super::{Durability, RecordState, SharePartition, Span};
 
 /// The ranges by which single new records may exceed a full state.
-const MAX_PROBES: usize = 100;
+const MAX_PROBES: i64 = 100;
 
 /// What the failures of an overdue record show. It is kept only in memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,38 +43,18 @@ impl Evidence {
 }
 
 impl SharePartition {
-    /// Whether a span is past the delivery limit, and is neither delivered nor complete.
-    pub(super) fn is_overdue(&self, span: &Span) -> bool {
-        self.backoff.is_past_limit(span.delivery_count)
-            && matches!(span.state, RecordState::Available | RecordState::Waiting { .. })
-    }
-
     /// Whether only incomplete records count as in flight.
     pub fn is_sparse(&self) -> bool {
         // The count of an acquired record includes its current delivery.
         let failures =
             |span: &Span| span.delivery_count - i16::from(matches!(span.state, RecordState::Acquired { .. }));
-        self.backoff.is_sparse || self.spans.values().next().is_some_and(|it| self.backoff.is_past_limit(failures(it)))
+        self.backoff.is_sparse || self.spans.first().is_some_and(|it| self.backoff.is_past_limit(failures(it)))
     }
 
-    /// The number of overdue records, and the ranges of the state. Each of those records is retried alone, and so counts as
-    /// a range.
-    pub(super) fn overdue_and_ranges(&self) -> (i64, usize) {
-        let (mut overdue, mut ranges) = (0, self.settled.runs().len());
-        for (first, span) in &self.spans {
-            let records = if self.is_overdue(span) { span.end - *first } else { 0 };
-            overdue += records;
-            ranges += records.max(1) as usize;
-        }
-        (overdue, ranges)
-    }
-
-    /// Whether a full state with this many ranges takes one more record, because only its acceptance can show that the first
-    /// one is bad.
-    pub(super) fn needs_probe(&self, ranges: usize) -> bool {
-        let first = self.spans.values().next();
-        ranges < MAX_SPANS + MAX_PROBES
-            && first.is_some_and(|it| it.evidence == Evidence::Since(self.released.acceptances))
+    /// Whether a full state takes one more record, because only its acceptance can show that the first one is bad.
+    pub(super) fn needs_probe(&self) -> bool {
+        self.ranges() < MAX_RANGES + MAX_PROBES
+            && self.spans.first().is_some_and(|it| it.evidence == Evidence::Since(self.released.acceptances))
     }
 
     /// Whether the next acquisition passes over the overdue records. They take at most every second one while other records
@@ -81,33 +62,32 @@ impl SharePartition {
     pub(super) fn skips_overdue(&self) -> bool {
         self.has_just_retried
             && ((self.end < self.readable_to && self.capacity() > 0)
-                || self.spans.values().any(|span| span.is_acquirable() && !self.is_overdue(span)))
+                || self.spans.next_at(Stage::Ready, Offset::ZERO).is_some())
     }
 
     /// Notes how far the log can be read, and archives the bad records that keep new ones from being delivered. Returns whether
     /// there were any.
     pub fn make_way(&mut self, readable_to: Offset) -> bool {
         self.readable_to = readable_to;
-        if self.end >= readable_to || self.spans.values().next().is_none_or(|first| first.evidence != Evidence::Bad) {
+        if self.end >= readable_to || self.spans.first().is_none_or(|first| first.evidence != Evidence::Bad) {
             return false;
         }
 
         // A record that the start offset passes frees its own range, and mostly the settled one that follows it.
-        let (_, ranges) = self.overdue_and_ranges();
-        let is_too_wide = self.end - self.start_offset() >= MAX_WIDTH;
-        let excess = (ranges + 1).saturating_sub(MAX_SPANS).div_ceil(2).max(usize::from(is_too_wide));
+        let excess = ((self.ranges() + 1 - MAX_RANGES).max(0) as usize).div_ceil(2);
 
         let is_bad = |span: &Span| {
-            span.evidence == Evidence::Bad && self.is_overdue(span) && span.durability == Durability::Written
+            span.evidence == Evidence::Bad && span.is_overdue(&self.backoff) && span.durability == Durability::Written
         };
-        let count = self.spans.values().take(excess).take_while(|span| is_bad(span)).count();
-        for (first, span) in self.spans.iter_mut().take(count) {
-            span.change(RecordState::Archived);
-            self.released.discard(*first..span.end);
+        let leading = self.spans.by_offset().iter().take(excess).take_while(|(_, span)| is_bad(span));
+        let bad = Vec::from_iter(leading.map(|(first, span)| *first..span.end));
+        for offsets in &bad {
+            self.spans.update(offsets.start, &self.backoff, |span| span.change(RecordState::Archived));
+            self.released.discard(offsets.clone());
         }
 
-        self.needs_write |= count > 0;
+        self.needs_write |= !bad.is_empty();
         self.assert_invariants();
-        count > 0
+        !bad.is_empty()
     }
 }

@@ -69,11 +69,14 @@ impl Model {
         let (mut partition, records) =
             (SharePartition::new(state.clone(), rules), vec![ModelRecord::default(); end.0 as usize]);
         if seed % 2 == 1 {
-            partition.backoff = Backoff {
+            partition.set_backoff(Backoff {
                 waits_ms: vec![rng.i64(0..99), rng.i64(0..400)],
                 is_sparse: rng.u8(..4) > 0,
                 retries_from: None,
-            };
+            });
+        }
+        if seed % 3 == 1 {
+            partition.max_bytes = rng.usize(..5_000);
         }
         let (stored, unlocked) = ((state, records.clone()), records.clone());
         Self {
@@ -215,9 +218,10 @@ impl Model {
             97 if self.log.len() > 1 => _ = self.log.remove(self.rng.usize(..self.log.len() - 1)),
             98 => self.log_start = (self.partition.start_offset() + 2).clamp(self.log_start, self.log_end()),
             _ => {
-                let backoff = self.partition.backoff.clone();
-                self.partition =
-                    SharePartition { backoff, ..SharePartition::new(self.stored.0.clone(), self.partition.rules) };
+                let mut reloaded = SharePartition::new(self.stored.0.clone(), self.partition.rules);
+                reloaded.set_backoff(self.partition.backoff.clone());
+                reloaded.max_bytes = self.partition.max_bytes;
+                self.partition = reloaded;
                 (self.records, self.unlocked, self.writing) = (self.stored.1.clone(), self.stored.1.clone(), None);
             }
         }
@@ -238,7 +242,7 @@ impl Model {
                 "{offset} is dropped: {record:?}"
             );
         }
-        let spans = self.partition.spans.iter().map(|(first, span)| (*first..span.end, Some(span)));
+        let spans = self.partition.spans.by_offset().iter().map(|(first, span)| (*first..span.end, Some(span)));
         let mut all = Vec::from_iter(spans.chain(self.partition.settled.runs().map(|run| (run, None))));
         all.sort_by_key(|(offsets, _)| offsets.start);
         let (mut next, mut open) = (start, 0);
@@ -282,7 +286,7 @@ fn individual_acknowledgements_cost_one_span_and_a_huge_batch_is_split() {
     partition
         .acknowledge("a", &[Acknowledgement { first_offset: 0, last_offset, types: &[ACCEPT; 10_001] }], 0)
         .unwrap();
-    assert_eq!((partition.spans.len(), partition.take_write().unwrap().batches.len()), (1, 1));
+    assert_eq!((partition.spans.by_offset().len(), partition.take_write().unwrap().batches.len()), (1, 1));
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl ShareStates {
             Some(from) => self.all.range(from..),
             None => self.all.range(..),
         };
-        Page::take(states, |(_, stored)| stored.value.state_batches.len(), |(key, _)| key.clone())
+        Page::take(states, |(_, stored)| stored.batches.len(), |(key, _)| key.clone())
     }
 
     /// Writes a tombstone for each of the `keys` whose partition does not exist.

@@ -117,17 +117,51 @@ fn a_deletion_visits_only_the_states_of_its_topic() {
 }
 
 #[test]
-fn only_a_state_of_few_batches_is_cheap_to_read_and_write() {
+fn an_operation_is_cheap_only_if_it_touches_few_batches() {
     let mut harness = coordinator();
     let key = ShareKey { group: "g".into(), topic: Uuid::ZERO, partition: 0 };
     let operations = [accept(0), StateOperation::Read { leader_epoch: 0 }, StateOperation::Summary];
     let cheap = |harness: &Harness<_>| operations.each_ref().map(|it| harness.is_cheap(&StateRequest::Apply(&key, it)));
     assert_eq!(cheap(&harness), [true; 3]);
 
+    harness.settings.updates_per_snapshot = 500;
     for offset in 0..300 {
         call(&mut harness, 0, &accept(offset * 2)).unwrap().unwrap();
     }
+    assert_eq!(cheap(&harness), [true, false, true]);
+
+    let all = StateBatch { first_offset: 0, last_offset: 600, delivery_state: 4, delivery_count: 1 };
+    let covers = ShareState { start_offset: 0, batches: vec![all], ..Default::default() };
+    let passes = ShareState { start_offset: 600, ..Default::default() };
+    for change in [covers, passes] {
+        assert!(!harness.is_cheap(&StateRequest::Apply(&key, &StateOperation::Write(change))));
+    }
+    harness.settings.updates_per_snapshot = 300;
     assert_eq!(cheap(&harness), [false, false, true]);
+
+    assert_eq!(harness.runtime.engine().batch_bytes(), 300 * Batches::ENTRY_BYTES);
+    call(&mut harness, 0, &StateOperation::Delete).unwrap().unwrap();
+    assert_eq!(harness.runtime.engine().batch_bytes(), 0);
+}
+
+#[test]
+fn the_snapshots_of_a_large_state_add_little_to_each_write() {
+    let bytes_of_writes = |waiting: i64| {
+        let mut harness = coordinator();
+        harness.settings.updates_per_snapshot = 500;
+        let wait = |at| StateBatch { first_offset: at * 2, last_offset: at * 2, delivery_state: 0, delivery_count: 1 };
+        let change = ShareState { start_offset: 0, batches: (0..waiting).map(wait).collect(), ..Default::default() };
+        call(&mut harness, 0, &StateOperation::Write(change)).unwrap().unwrap();
+
+        let before = harness.log.batches.len();
+        for offset in 0..5_000 {
+            call(&mut harness, 0, &accept(10_000 + offset)).unwrap().unwrap();
+        }
+        harness.log.batches[before..].iter().map(Vec::len).sum::<usize>()
+    };
+
+    let [few, many] = [1, 4_000].map(bytes_of_writes);
+    assert!(many < few * 5 / 4, "{few} bytes, and {many} beside many waiting records");
 }
 
 /// A coordinator with the initialized partitions 0 to 2,499.

@@ -1,5 +1,5 @@
 //! The report that `IncludeRecovery` requests: the replicas' conditions, the logs that wait for an election, the sick
-//! brokers, the traffic and the directories' growth. It reads no disk and takes no log's lock.
+//! brokers, the stopped share partitions, the traffic and the directories' growth. It reads no disk and takes no log's lock.
 
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::describe_log_dirs_response::{
@@ -23,6 +23,7 @@ pub(super) fn report(reporters: &Reporters) -> DescribeLogDirsResponse<'static> 
         leaderless: leaderless_logs(storage),
         sick_brokers: sick_brokers(failover, metadata),
         exemption: failover.exemption().unwrap_or_default().into(),
+        stopped_shares: reporters.share_sessions.stopped(),
         spaces: spaces(storage),
         path_warnings: Some(path_warnings(&reporters.path_warnings)),
         stray_bytes: storage.stray_bytes().try_into().unwrap_or(i64::MAX),

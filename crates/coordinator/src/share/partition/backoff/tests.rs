@@ -1,12 +1,11 @@
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
-use milena_types::Offset;
-
-use super::super::acknowledge::{ACCEPT, REJECT, RELEASE};
-use super::super::acquire::{MAX_SPANS, MAX_WIDTH};
-use super::super::{Acknowledgement, AcquireLimits, DeliveryRules, LogBatch};
+use super::super::acknowledge::{ACCEPT, GAP, REJECT, RELEASE};
+use super::super::limits::{FREE_RECORDS, MAX_RANGES, RECORD_BYTES};
+use super::super::{Acknowledgement, AcquireLimits, DeliveryRules, LogBatch, Stop};
 use super::*;
+use crate::share::batches::merge;
 use crate::share::{ShareState, StateBatch};
 
 static MEMBER: LazyLock<Arc<str>> = LazyLock::new(|| "a".into());
@@ -21,7 +20,7 @@ fn loaded(waits_ms: &[i64], batches: Vec<StateBatch>) -> SharePartition {
         has_dead_letter_queue: false,
     };
     let mut partition = SharePartition::new(ShareState { start_offset: 0, batches, ..Default::default() }, rules);
-    partition.backoff = Backoff { waits_ms: waits_ms.to_vec(), is_sparse: true, retries_from: None };
+    partition.set_backoff(Backoff { waits_ms: waits_ms.to_vec(), is_sparse: true, retries_from: None });
     partition
 }
 
@@ -113,7 +112,7 @@ fn a_new_setting_applies_to_running_waits_and_a_new_leader_has_none() {
         let stored = acknowledge(&mut partition, &[0], RELEASE, 10);
         assert_eq!(fetch(&mut loaded(&[1000], stored.batches), 1, 11), [0]);
 
-        partition.backoff.waits_ms = waits_ms;
+        partition.set_backoff(Backoff { waits_ms, ..partition.backoff.clone() });
         partition.end_waits(30);
         assert_eq!((partition.next_due_ms(), partition.waiting()), (due_ms, i64::from(due_ms < i64::MAX)));
     }
@@ -123,7 +122,7 @@ fn a_new_setting_applies_to_running_waits_and_a_new_leader_has_none() {
 fn a_waiting_record_stops_its_partition_only_where_kafka_may_lead() {
     for (is_sparse, end) in [(true, 901), (false, 10)] {
         let mut partition = loaded(&[1000], Vec::new());
-        partition.backoff.is_sparse = is_sparse;
+        partition.set_backoff(Backoff { is_sparse, ..partition.backoff.clone() });
         fetch(&mut partition, 1, 0);
         acknowledge(&mut partition, &[0], RELEASE, 0);
 
@@ -135,7 +134,8 @@ fn a_waiting_record_stops_its_partition_only_where_kafka_may_lead() {
             }
         }
         assert_eq!((partition.first_new_offset(), i64::from(complete)), (Offset(end), end - 1));
-        assert_eq!((partition.spans.len(), partition.settled.runs().len()), (1, 1));
+        assert_eq!((partition.spans.by_offset().len(), partition.settled.runs().len()), (1, 1));
+        assert_eq!(partition.stop(), (!is_sparse).then_some(Stop::Waiting));
     }
 }
 
@@ -146,7 +146,7 @@ fn waiting_records_fill_the_window_and_return_together() {
     acknowledge(&mut partition, &first, RELEASE, 0);
     assert_eq!(fetch(&mut partition, 100, 0), [9]);
     acknowledge(&mut partition, &[9], RELEASE, 500);
-    assert_eq!(partition.next_offset(), None);
+    assert_eq!((partition.next_offset(), partition.stop()), (None, Some(Stop::Waiting)));
 
     partition.end_waits(1500);
     assert_eq!(fetch(&mut partition, 1, 1500), [0]);
@@ -155,26 +155,88 @@ fn waiting_records_fill_the_window_and_return_together() {
 }
 
 #[test]
-fn a_state_that_is_too_large_or_too_wide_takes_only_retries() {
-    let complete = |first_offset, last_offset, delivery_state| StateBatch {
+fn a_state_takes_only_retries_if_too_many_records_wait_but_not_for_complete_ones() {
+    let batch = |first_offset, last_offset, delivery_state| StateBatch {
         first_offset,
         last_offset,
         delivery_state,
-        delivery_count: 1,
+        delivery_count: 5,
     };
     let alternating =
-        |count: usize| Vec::from_iter((1..count as i64).map(|at| complete(at, at, 2 + 2 * (at % 2) as i8)));
+        |count: i64, states: [i8; 2]| Vec::from_iter((1..count).map(|at| batch(at, at, states[at as usize % 2])));
     let cases = [
-        (alternating(MAX_SPANS - 1), true),
-        (alternating(MAX_SPANS), false),
-        (vec![complete(1, MAX_WIDTH - 2, 2)], true),
-        (vec![complete(1, MAX_WIDTH - 1, 2)], false),
+        (alternating(MAX_RANGES - 1, [0, 2]), None),
+        (alternating(MAX_RANGES, [0, 2]), Some(Stop::Ranges)),
+        (alternating(MAX_RANGES, [2, 4]), None),
+        (vec![batch(1, 1 << 40, 2)], None),
     ];
-    for (batches, takes_new) in cases {
-        let mut partition = loaded(&[1000], batches);
-        assert_eq!(fetch(&mut partition, 100, 0), [0]);
-        assert_eq!(partition.next_offset().is_some(), takes_new);
+    for (batches, stop) in cases {
+        let mut partition = with_defaults([vec![batch(0, 0, 0)], batches].concat());
+        assert_eq!(fetch(&mut partition, 1, 0), [0]);
+        assert_eq!((partition.capacity() > 0, partition.stop()), (stop.is_none(), stop));
     }
+}
+
+#[test]
+fn no_acknowledgement_takes_a_state_beyond_its_memory() {
+    for affordable in [0, 100] {
+        let partition = &mut loaded(&[1000], Vec::new());
+        partition.rules.max_in_flight = 2000;
+        partition.max_bytes = affordable as usize * RECORD_BYTES;
+
+        // Not even a batch is completed beyond it.
+        let limits = AcquireLimits { max_records: 5, batch_size: 5, is_strict: false };
+        let end = partition.acquire(&MEMBER, limits, &[batch(0..5000, None)], 0)[0].last_offset + 1;
+        assert_eq!(end, FREE_RECORDS + affordable);
+
+        acknowledge(partition, &Vec::from_iter(0..end), RELEASE, 0);
+        assert_eq!(partition.bytes(), partition.max_bytes);
+        assert_eq!((partition.next_offset(), partition.stop()), (None, Some(Stop::Memory)));
+
+        partition.end_waits(1000);
+        assert_eq!(fetch(partition, 1, 1000), [0]);
+        acknowledge(partition, &[0], ACCEPT, 1000);
+        assert_eq!((partition.capacity(), partition.stop()), (1, None));
+    }
+
+    assert!(2 * (size_of::<(Offset, super::super::Span)>() + size_of::<(Stage, Offset)>()) <= RECORD_BYTES);
+}
+
+#[test]
+fn dead_letters_stop_a_partition_and_consumers_that_hold_its_records_do_not() {
+    let partition = &mut loaded(&[], Vec::new());
+    partition.rules.has_dead_letter_queue = true;
+    let offsets = fetch(partition, 100, 0);
+    assert_eq!((partition.next_offset(), partition.stop()), (None, None));
+
+    acknowledge(partition, &offsets, REJECT, 0);
+    assert_eq!(partition.stop(), Some(Stop::DeadLetters));
+}
+
+#[test]
+fn finished_records_behind_a_waiting_one_neither_stop_the_partition_nor_grow_its_stored_state() {
+    let partition = &mut loaded(&[1000], Vec::new());
+    fetch(partition, 1, 0);
+    let mut stored = acknowledge(partition, &[0], RELEASE, 0).batches;
+
+    // Each job is followed by the marker of its transaction.
+    for job in (1..).step_by(2).take(MAX_RANGES as usize) {
+        assert_eq!(fetch(partition, 2, 0), [job, job + 1]);
+        let batch = Acknowledgement { first_offset: job, last_offset: job + 1, types: &[ACCEPT, GAP] };
+        partition.acknowledge(&MEMBER, &[batch], 0).unwrap();
+
+        // Kafka's coordinator merges in the same way. A failed write has no effect here.
+        if job % 7 == 0 {
+            partition.take_write().unwrap();
+            partition.written(false);
+        }
+        stored = merge([stored, write(partition).batches].concat(), 0);
+        assert!(stored.len() < 300, "{} batches after {job}", stored.len());
+    }
+
+    let end = partition.first_new_offset().0;
+    let next_leader = &mut loaded(&[1000], stored);
+    assert_eq!([(); 2].map(|()| fetch(next_leader, 1, 0)).concat(), [0, end]);
 }
 
 #[test]
@@ -218,7 +280,7 @@ fn a_gap_before_a_batch_that_is_not_due_is_passed() {
 /// A partition of a group that has set nothing.
 fn with_defaults(batches: Vec<StateBatch>) -> SharePartition {
     let mut partition = loaded(&[], batches);
-    partition.backoff = Backoff { retries_from: Some(5), ..Backoff::default() };
+    partition.set_backoff(Backoff { retries_from: Some(5), ..Backoff::default() });
     partition
 }
 
@@ -259,7 +321,7 @@ fn retries_take_every_second_fetch_while_new_records_are_ready() {
 
 #[test]
 fn a_full_state_archives_its_first_record_only_if_that_has_failed_again_after_an_acceptance() {
-    let full = MAX_SPANS as i64;
+    let full = MAX_RANGES;
     // The overdue records, the outcomes of the second one and then of the first, the unread records, and whether it is archived.
     let cases = [
         (full, ACCEPT, Some(RELEASE), 1, true),
@@ -285,7 +347,7 @@ fn a_full_state_archives_its_first_record_only_if_that_has_failed_again_after_an
 
 #[test]
 fn a_new_leader_finds_out_that_the_first_record_of_a_full_state_is_bad() {
-    let full = MAX_SPANS as i64;
+    let full = MAX_RANGES;
     let partition = &mut with_overdue(full);
     partition.make_way(Offset(full + 2));
     for (offset, kind, now_ms) in [(0, RELEASE, 0), (full, ACCEPT, 0), (0, RELEASE, 600_000)] {
