@@ -231,6 +231,22 @@ async fn an_oversized_response_is_rejected() {
     assert!(response.unwrap_err().to_string().contains("receive.message.max.bytes"));
 }
 
+#[tokio::test]
+async fn only_the_request_whose_response_exceeds_its_own_limit_learns_the_size() {
+    let (client, [mut peer]) = client(|builder| builder);
+    let request = ListGroupsRequest::default();
+    let call = || client.call(Target::Any, &request).max_response(200);
+    let serve = async {
+        peer.handshake().await;
+        peer.next().await;
+        peer.next().await;
+        peer.0.write_all(&201i32.to_be_bytes()).await.unwrap();
+    };
+
+    let (first, second, ()) = tokio::join!(biased; call().reply(), call().once().reply(), serve);
+    assert_eq!([first, second].map(|reply| reply.unwrap_err().oversized_response()), [Some(201), None]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn close_ends_every_task_within_the_grace_period() {
     let (client, [mut peer]) = client(|builder| builder);

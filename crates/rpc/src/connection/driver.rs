@@ -14,7 +14,7 @@ use tokio::io::AsyncWrite;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep};
 
-use super::frames::{FrameReader, InvalidFrameSize};
+use super::frames::FrameReader;
 use super::sasl::SaslSession;
 use super::{ConnectionConfig, RequestFrame};
 use crate::error::RpcError;
@@ -269,18 +269,27 @@ impl Driver {
         while let Poll::Ready(bytes) = self.frames.poll_read(&mut *self.stream, cx)? {
             self.metrics.incoming_byte_total.increment(bytes as u64);
             received = true;
-            while let Some(frame) = self.next_response().map_err(io::Error::other)? {
+            while let Some(frame) = self.next_response()? {
                 self.complete_request(frame)?;
             }
         }
         Ok(received)
     }
 
-    fn next_response(&mut self) -> Result<Option<Bytes>, InvalidFrameSize> {
-        match self.in_flight.front().and_then(|request| request.max_response) {
-            Some(max) => self.frames.next_owned(max),
-            None => self.frames.next(),
+    fn next_response(&mut self) -> io::Result<Option<Bytes>> {
+        let Some(max) = self.in_flight.front().and_then(|request| request.max_response) else {
+            return self.frames.next().map_err(io::Error::other);
+        };
+        let error = match self.frames.next_owned(max) {
+            Ok(frame) => return Ok(frame),
+            Err(error) => error,
+        };
+
+        // Only this request learns the size. The later ones lose their connection, and are retried.
+        if let Some(request) = self.in_flight.pop_front() {
+            let _ = request.reply.send(Err(RpcError::disconnected(&self.address, io::Error::other(error))));
         }
+        Err(io::Error::other("the response to an earlier request has exceeded its limit"))
     }
 
     fn complete_request(&mut self, frame: Bytes) -> io::Result<()> {
