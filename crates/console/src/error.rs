@@ -5,6 +5,7 @@ use std::fmt::Display;
 use milena_client::Error;
 use milena_client::admin::Outcomes;
 use milena_http::StatusCode;
+use milena_memory::Exhausted;
 use milena_protocol::ErrorCode;
 
 pub(crate) type Result<T, E = PageError> = std::result::Result<T, E>;
@@ -76,6 +77,16 @@ impl From<Error> for PageError {
             }
             Error::Request(_) | Error::RecordTooLarge { .. } | Error::Config { .. } => Self::invalid(error),
             _ => Self::new(StatusCode::BAD_GATEWAY, error),
+        }
+    }
+}
+
+impl From<Exhausted> for PageError {
+    fn from(error: Exhausted) -> Self {
+        if error.is_permanent() {
+            Self::new(StatusCode::PAYLOAD_TOO_LARGE, format!("The request is too large: {error}."))
+        } else {
+            Self::new(StatusCode::SERVICE_UNAVAILABLE, format!("The console is busy: {error}. Try again."))
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use milena_client::ClientBuilder;
 use milena_http::Request;
+use milena_memory::{Budget, Share, Use};
 use milena_schema::{Codec, RegistryClient};
 
 use crate::audit::Audit;
@@ -32,6 +33,8 @@ pub struct Options {
     pub node: Option<Arc<dyn LocalNode>>,
     /// The audit log of the node that serves the console.
     pub audit: Option<Arc<dyn Audit>>,
+    /// The memory of the process. The clusters of one console share it.
+    pub memory: Budget,
 }
 
 impl Options {
@@ -47,7 +50,16 @@ impl Options {
             schemas: BTreeMap::new(),
             node: None,
             audit: None,
+            memory: Budget::default(),
         }
+    }
+
+    pub(crate) fn read_memory(&self) -> &Share {
+        self.memory.share(Use::HttpReads)
+    }
+
+    pub(crate) fn write_memory(&self) -> &Share {
+        self.memory.share(Use::HttpWrites)
     }
 
     pub(crate) fn stamp(&self, request: &Request) -> Option<String> {

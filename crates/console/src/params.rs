@@ -10,12 +10,22 @@ use crate::error::{PageError, Result};
 
 /// Enough for an offset reset with one field per partition.
 const MAX_FIELDS: usize = 100_000;
+/// A produced value is in the form, the draft, the record and the batch.
+const COPIES: usize = 4;
+/// The two strings of a field, beside their text.
+const FIELD_BYTES: usize = 160;
 
 /// The fields of a query string or form. An empty field counts as absent.
 #[derive(Debug, Default)]
 pub(crate) struct Params(Vec<(String, String)>);
 
 impl Params {
+    /// The memory for the fields, and for their copies until a broker has them.
+    pub(crate) fn memory(encoded: &[u8]) -> usize {
+        let fields = encoded.split(|byte| *byte == b'&').take(MAX_FIELDS).count();
+        COPIES * encoded.len() + FIELD_BYTES * fields
+    }
+
     /// Parses the fields that were sent to `path`, and trims those that are not [verbatim](is_verbatim).
     pub(crate) fn parse(path: &str, encoded: &[u8]) -> Result<Self> {
         let fields = form_urlencoded::parse(encoded).take(MAX_FIELDS + 1).map(|(name, value)| {

@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use milena_http::{Method, Request, Response, StatusCode};
+use milena_http::{Body, Method, Request, Response, StatusCode};
+use milena_operations::batches::reserve;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::PAGE_TIMEOUT;
@@ -23,6 +24,8 @@ use crate::{cookie, guard};
 
 /// The time to render a page whose requests have timed out.
 const RENDER_TIME: Duration = Duration::from_secs(1);
+/// Fields that take so much count as a part of their connection.
+const MAX_UNLEASED_BYTES: usize = 8 << 10;
 
 struct Route {
     method: Method,
@@ -102,7 +105,8 @@ pub(crate) fn paths() -> impl Iterator<Item = &'static str> {
 
 pub(crate) fn asset(method: &Method, path: &str) -> Option<Response> {
     let (_, content_type, content) = ASSETS.iter().find(|(asset, ..)| *asset == path)?;
-    matches!(*method, Method::GET | Method::HEAD).then(|| milena_http::response(StatusCode::OK, content_type, *content))
+    let body = Body::Held((*content).into());
+    matches!(*method, Method::GET | Method::HEAD).then(|| milena_http::response(StatusCode::OK, content_type, body))
 }
 
 /// The pages of one cluster. Clones share their sessions.
@@ -114,18 +118,23 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn new(options: Options) -> Self {
-        Self { options: Arc::new(options), sessions: Arc::new(Sessions::new()) }
+        Self { sessions: Arc::new(Sessions::new(options.write_memory().clone())), options: Arc::new(options) }
     }
 
     pub(crate) async fn dispatch(&self, request: &Request, place: &Place<'_>) -> Result<Response> {
         let path = place.path;
-        let (method, params) = match *request.method() {
-            Method::GET | Method::HEAD => {
-                (Method::GET, Params::parse(path, request.uri().query().unwrap_or_default().as_bytes())?)
-            }
-            Method::POST => (Method::POST, Params::parse(path, request.body())?),
+        let (method, fields) = match *request.method() {
+            Method::GET | Method::HEAD => (Method::GET, request.uri().query().unwrap_or_default().as_bytes()),
+            Method::POST => (Method::POST, &**request.body()),
             _ => return Err(PageError::new(StatusCode::METHOD_NOT_ALLOWED, "Use GET or POST.")),
         };
+        // An ordinary page must not wait behind the records of the REST proxy.
+        let _memory = match Params::memory(fields) {
+            ..=MAX_UNLEASED_BYTES => None,
+            bytes => Some(reserve(self.options.write_memory(), bytes).await?),
+        };
+        let params = Params::parse(path, fields)?;
+
         let deadline = Instant::now() + PAGE_TIMEOUT + RENDER_TIME;
         let session = if self.options.login.is_empty() {
             self.sessions.shared(&self.options)?

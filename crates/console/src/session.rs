@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use milena_client::{ClientBuilder, Target};
 use milena_http::{LocalUser, Request, StatusCode};
-use milena_operations::logins::{self, Checks, MAX_UNCHECKED, password_mechanisms};
+use milena_memory::{Lease, Share};
+use milena_operations::logins::{self, Checks, LOGIN_BYTES, MAX_UNCHECKED, max_logins, password_mechanisms};
 use milena_schema::RegistryClient;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -20,8 +21,7 @@ use crate::history::History;
 use crate::oidc::{Grant, KEY_FETCH_TIME, Logouts, OidcProvider, Tokens};
 use crate::options::Options;
 
-/// At either limit, a login ends the least recently used session.
-const MAX_SESSIONS: usize = 64;
+/// At this limit and at that of all users, a login ends the least recently used session.
 const MAX_SESSIONS_PER_USER: usize = 8;
 const MAX_IDLE: Duration = Duration::from_secs(3600);
 const MAX_LIFETIME: Duration = Duration::from_secs(12 * 3600);
@@ -45,10 +45,19 @@ pub(crate) struct Session {
     created: Instant,
     /// When the cluster last accepted the credentials, or `None` after a rejection or a logout.
     verified: Mutex<Option<Instant>>,
+    _memory: Lease,
 }
 
 impl Session {
-    fn new(client: ClientBuilder, user: Option<&str>, registry: Option<Arc<RegistryClient>>) -> Result<Self> {
+    fn new(
+        client: ClientBuilder,
+        user: Option<&str>,
+        registry: Option<Arc<RegistryClient>>,
+        memory: &Share,
+    ) -> Result<Self> {
+        let mut lease = memory.empty();
+        lease.resize(LOGIN_BYTES);
+
         let client = client.metadata_max_age(METADATA_MAX_AGE).build()?;
         Ok(Self {
             grant: None,
@@ -57,9 +66,10 @@ impl Session {
             user: user.map(str::to_owned),
             cluster: Arc::new(Cluster::new(client.admin())),
             registry,
-            history: Mutex::default(),
+            history: History::new(memory).into(),
             created: Instant::now(),
             verified: Mutex::new(Some(Instant::now())),
+            _memory: lease,
         })
     }
 
@@ -94,14 +104,16 @@ type OpenSessions = Mutex<Vec<(Arc<Session>, Instant)>>;
 pub(crate) struct Sessions {
     open: Arc<OpenSessions>,
     logins: Semaphore,
+    memory: Share,
     /// The CSRF token of the login form.
     pub(crate) login_token: Token,
     pub(crate) logouts: Logouts,
 }
 
 impl Sessions {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(memory: Share) -> Self {
         Self {
+            memory,
             open: Arc::default(),
             logins: Semaphore::new(MAX_CONCURRENT_LOGINS),
             login_token: Token::random(),
@@ -113,7 +125,10 @@ impl Sessions {
     pub(crate) fn shared(&self, options: &Options) -> Result<Arc<Session>> {
         let mut open = self.open.lock();
         if open.is_empty() {
-            open.push((Session::new(options.client.clone(), None, options.registry.clone())?.into(), Instant::now()));
+            open.push((
+                Session::new(options.client.clone(), None, options.registry.clone(), &self.memory)?.into(),
+                Instant::now(),
+            ));
         }
         Ok(Arc::clone(&open[0].0))
     }
@@ -151,7 +166,7 @@ impl Sessions {
         for mechanism in password_mechanisms(&options.login) {
             let client =
                 logins::with_password(options.client.clone().handshake_id(stamp.clone()), mechanism, user, password)?;
-            let session = Session::new(client, Some(user), registry.clone())?;
+            let session = Session::new(client, Some(user), registry.clone(), &self.memory)?;
             match self.admit(request, session).await {
                 Ok(session) => {
                     failure.audit = None;
@@ -200,7 +215,12 @@ impl Sessions {
         let registry = registry.map(|registry| stamped(registry, stamp.as_deref()));
 
         let client = client.bearer_token(grant.token.clone());
-        match self.admit(request, Session { grant: Some(grant), ..Session::new(client, Some(&user), registry)? }).await
+        match self
+            .admit(
+                request,
+                Session { grant: Some(grant), ..Session::new(client, Some(&user), registry, &self.memory)? },
+            )
+            .await
         {
             Err(error) if error.status == StatusCode::UNAUTHORIZED && !error.lacks_mechanism() => {
                 Err(PageError::new(error.status, format!("The cluster has rejected your token: {error}. {remedy}")))
@@ -221,9 +241,10 @@ impl Sessions {
         let mut open = self.open.lock();
         tokio::spawn(expire(Arc::clone(&self.open), Arc::downgrade(&session)));
         let own: Vec<_> = (0..open.len()).filter(|index| open[*index].0.user == session.user).collect();
-        if own.len() >= MAX_SESSIONS_PER_USER {
+        let max_sessions = max_logins(&self.memory);
+        if own.len() >= MAX_SESSIONS_PER_USER.min(max_sessions / 2) {
             open.remove(own[0]);
-        } else if open.len() >= MAX_SESSIONS {
+        } else if open.len() >= max_sessions {
             open.remove(0);
         }
         open.push((Arc::clone(&session), Instant::now()));
@@ -279,26 +300,39 @@ async fn verify(open: Arc<OpenSessions>, session: Weak<Session>, mut checks: Che
 
 #[cfg(test)]
 mod tests {
+    use milena_memory::{Budget, Use};
+
     use super::*;
 
+    fn sessions(memory_limit: Option<u64>) -> Sessions {
+        Sessions::new(Budget::new(memory_limit).share(Use::HttpWrites).clone())
+    }
+
     fn open(sessions: &Sessions, user: &str) -> Arc<Session> {
-        sessions.insert(Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some(user), None).unwrap())
+        sessions.insert(
+            Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some(user), None, &sessions.memory)
+                .unwrap(),
+        )
     }
 
     #[tokio::test]
     async fn sessions_are_bounded_and_one_user_cannot_evict_another() {
-        let sessions = Sessions::new();
-        let alice = open(&sessions, "alice");
-        (0..100).for_each(|_| drop(open(&sessions, "bob")));
-        assert!(sessions.find(alice.id.claim()).is_some());
-        (0..100).for_each(|user| drop(open(&sessions, &user.to_string())));
-        assert_eq!(sessions.open.lock().len(), MAX_SESSIONS);
+        for (memory_limit, max_sessions) in [(None, 64), (Some(128 << 20), 8)] {
+            let sessions = sessions(memory_limit);
+            let alice = open(&sessions, "alice");
+            (0..100).for_each(|_| drop(open(&sessions, "bob")));
+            assert!(sessions.find(alice.id.claim()).is_some());
+            (0..100).for_each(|user| drop(open(&sessions, &user.to_string())));
+            assert_eq!(sessions.open.lock().len(), max_sessions);
+        }
     }
 
     #[tokio::test]
     async fn the_cookie_is_useless_to_another_user_of_the_machine() {
-        let sessions = Sessions::new();
-        let session = Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some("alice"), None).unwrap();
+        let sessions = sessions(None);
+        let session =
+            Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some("alice"), None, &sessions.memory)
+                .unwrap();
         let alice = sessions.insert(Session { id: Pass::new(Some(1000)), ..session });
 
         let is_found = |user| sessions.find(Claim { user, ..alice.id.claim() }).is_some();
@@ -307,7 +341,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_session_that_cannot_be_verified_is_suspended() {
-        let sessions = Sessions::new();
+        let sessions = sessions(None);
         let alice = open(&sessions, "alice");
         assert!(alice.check_login().is_ok());
         tokio::time::sleep(MAX_UNCHECKED).await;
@@ -316,7 +350,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_session_expires_when_idle_and_at_its_lifetime() {
-        let sessions = Sessions::new();
+        let sessions = sessions(None);
         let idle = Arc::downgrade(&open(&sessions, "alice"));
         tokio::time::sleep(MAX_IDLE + EXPIRY_INTERVAL).await;
         assert_eq!(idle.strong_count(), 0);

@@ -9,14 +9,16 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::mpsc;
 
 /// How many chunks the sender of a stream can be ahead of the connection.
-const MAX_QUEUED_CHUNKS: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 1;
 
 /// The body of a response.
 #[derive(Debug)]
 pub enum Body {
-    /// Sent with its length.
+    /// Sent with its length. If the server has no memory to keep it until then, the response is status 503 instead.
     Full(Bytes),
-    /// Sent chunk by chunk, until all senders are dropped.
+    /// Sent with its length. The handler accounts for its memory, as with [`hold`](crate::hold).
+    Held(Bytes),
+    /// Sent chunk by chunk, until all senders are dropped. The handler accounts for the chunks.
     Stream(mpsc::Receiver<Bytes>),
 }
 
@@ -46,7 +48,7 @@ impl hyper::body::Body for Body {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let chunk = match self.get_mut() {
-            Self::Full(bytes) => Poll::Ready((!bytes.is_empty()).then(|| std::mem::take(bytes))),
+            Self::Full(bytes) | Self::Held(bytes) => Poll::Ready((!bytes.is_empty()).then(|| std::mem::take(bytes))),
             Self::Stream(chunks) => chunks.poll_recv(context),
         };
         chunk.map(|chunk| chunk.map(Frame::data).map(Ok))
@@ -54,7 +56,7 @@ impl hyper::body::Body for Body {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Full(bytes) | Self::Held(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Self::Stream(_) => SizeHint::new(),
         }
     }

@@ -1,9 +1,10 @@
 //! The HTTP/1.1 server of the metrics endpoint, the web console, the schema registry and the REST proxy. It limits
-//! connections, headers, bodies and time, and leaves routing to its handler.
+//! connections, headers, bodies, memory and time, and leaves routing to its handler.
 
 mod body;
 mod host;
 mod local_user;
+mod memory;
 mod server;
 mod socket;
 
@@ -17,6 +18,7 @@ pub use host::{host, is_allowed_host, is_same_origin};
 use hyper::header::HeaderValue;
 pub use hyper::{HeaderMap, Method, StatusCode, header};
 pub use local_user::LocalUser;
+pub use memory::hold;
 use rustls::pki_types::CertificateDer;
 pub use server::{Options, Server, TlsFailureHook, TlsSource};
 

@@ -11,25 +11,33 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
+use milena_memory::{Budget, Lease, Share, Use};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::memory::{self, Buffers, CONNECTION_BYTES, INCLUDED_BYTES, MAX_BUFFER_BYTES, Metered, Stream, TLS_BYTES};
 use crate::socket::Socket;
-use crate::{Connection, Handler, LocalUser, Peer, Request, Response, StatusCode, text};
+use crate::{Body, Connection, Handler, LocalUser, Peer, Request, Response, StatusCode, text};
 
-/// Limits the request line with the headers, and the buffered part of a streamed response.
-const MAX_BUFFER_BYTES: usize = 64 << 10;
-/// This much of each request body does not count against [`Options::body_budget_bytes`].
-const FREE_BODY_BYTES: usize = 16 << 10;
+/// It fits the smallest share.
+const MAX_BODY_BYTES: usize = 4 << 20;
+/// The connections of one listener take at most one such part of the share.
+const CONNECTIONS_DIVISOR: usize = 4;
+/// A listener has this many also when the share is used up, so that no other listener can fail the probes.
+const MIN_CONNECTIONS: usize = 8;
+/// One record of TLS.
+const MAX_UNSENT_TLS_BYTES: usize = 16 << 10;
+/// How much of a refused connection's request is read.
+const MAX_REFUSED_BYTES: usize = 16 << 10;
 /// Closed connections are removed once in this many accepts, because that scans all open ones.
 const SWEEP_INTERVAL: usize = 32;
 /// The pause after a failed `accept`, and while all connections are busy.
@@ -54,14 +62,14 @@ pub struct Options {
     pub tls: Option<TlsSource>,
     /// Observes rejected certificates.
     pub on_tls_failure: Option<TlsFailureHook>,
-    /// A further connection replaces the oldest idle one, or else waits.
+    /// A further connection replaces the oldest idle one, or else waits. A small [`memory`](Self::memory) lowers it.
     pub max_connections: usize,
     /// Whether such a connection gets status 503 instead of waiting. With TLS it is only closed.
     pub refuses_when_full: bool,
     /// A larger request body gets status 413.
     pub max_body_bytes: usize,
-    /// For the bytes that all requests in progress have sent beyond their first 16 KiB. One that exceeds it gets status 503.
-    pub body_budget_bytes: usize,
+    /// For connections, the received part of their bodies, and responses. A request that exceeds it gets status 503.
+    pub memory: Share,
     /// The timeout of a TLS handshake, of the next request's headers, of its body, and of a blocked write.
     pub io_timeout: Duration,
     /// A slower handler is dropped, with status 504. A streamed body has no time limit.
@@ -77,12 +85,40 @@ impl Default for Options {
             on_tls_failure: None,
             max_connections: 128,
             refuses_when_full: false,
-            max_body_bytes: 4 << 20,
-            body_budget_bytes: 128 << 20,
+            max_body_bytes: MAX_BODY_BYTES,
+            memory: Budget::default().share(Use::HttpBodies).clone(),
             io_timeout: Duration::from_secs(30),
             handler_timeout: Duration::from_secs(90),
-            error_response: Arc::new(|status| text(status, format!("{status}\n"))),
+            error_response: Arc::new(|status| text(status, format!("{}\n", Self::explain(status)))),
         }
+    }
+}
+
+impl Options {
+    /// The cause of a status that [`error_response`](Self::error_response) gets.
+    pub fn explain(status: StatusCode) -> String {
+        match status {
+            StatusCode::PAYLOAD_TOO_LARGE => format!("The request is larger than {MAX_BODY_BYTES} bytes."),
+            StatusCode::SERVICE_UNAVAILABLE => {
+                "The memory for HTTP has no space for this request or its response.".to_owned()
+            }
+            _ => status.canonical_reason().unwrap_or_default().to_owned(),
+        }
+    }
+
+    fn connection_bytes(&self) -> usize {
+        CONNECTION_BYTES + if self.tls.is_some() { TLS_BYTES } else { 0 }
+    }
+
+    /// How many connections may be open now.
+    fn connection_limit(&self) -> usize {
+        let bytes = self.connection_bytes();
+        let is_short = self.memory.free() < bytes;
+        self.max_connections.min(if is_short {
+            MIN_CONNECTIONS
+        } else {
+            self.memory.limit() / CONNECTIONS_DIVISOR / bytes
+        })
     }
 }
 
@@ -139,11 +175,10 @@ type OpenConnection = (tokio::task::JoinHandle<()>, Weak<Cell<Instant>>);
 struct Shared {
     options: Options,
     handler: Handler,
-    body_budget: Semaphore,
 }
 
 async fn accept(listener: TcpListener, options: Options, handler: Handler) {
-    let shared = Rc::new(Shared { body_budget: Semaphore::new(options.body_budget_bytes), options, handler });
+    let shared = Rc::new(Shared { options, handler });
     let mut open = Vec::new();
     loop {
         let accepted = listener.accept().await.and_then(|it| it.0.set_nodelay(true).map(|()| it));
@@ -156,11 +191,14 @@ async fn accept(listener: TcpListener, options: Options, handler: Handler) {
             let _ = refuse(stream, &shared.options);
             continue;
         }
+
+        let mut lease = shared.options.memory.empty();
+        lease.resize(shared.options.connection_bytes());
         let socket = Socket::new(stream, shared.options.io_timeout);
         let activity = socket.activity();
         let shared = Rc::clone(&shared);
         let task = spawn_local(async move {
-            if let Err(error) = serve(socket, address, &shared).await {
+            if let Err(error) = serve(socket, address, &Buffers::new(lease), &shared).await {
                 tracing::debug!("closed the HTTP connection from {address}: {error}");
             }
         });
@@ -171,10 +209,10 @@ async fn accept(listener: TcpListener, options: Options, handler: Handler) {
 /// At the limit, closes the oldest idle connection, so that a client that leaks connections cannot fail the probes.
 /// Returns whether there is a slot.
 async fn free_a_slot(open: &mut Vec<OpenConnection>, options: &Options) -> bool {
-    let max_connections = options.max_connections;
     loop {
         // Lets the previous connection read its request, and a closed one end.
         tokio::task::yield_now().await;
+        let max_connections = options.connection_limit();
         if open.len() >= max_connections || open.len().is_multiple_of(SWEEP_INTERVAL) {
             open.retain(|(task, _)| !task.is_finished());
         }
@@ -195,19 +233,14 @@ fn refuse(stream: TcpStream, options: &Options) -> io::Result<()> {
     if options.tls.is_none() {
         stream.write_all(REFUSAL)?;
     }
-    stream.read(&mut [0; FREE_BODY_BYTES]).map(drop)
+    stream.read(&mut [0; MAX_REFUSED_BYTES]).map(drop)
 }
 
 fn is_idle(activity: &Weak<Cell<Instant>>) -> bool {
     activity.strong_count() == 1 && activity.upgrade().is_some_and(|since| since.get().elapsed() >= GRACE_PERIOD)
 }
 
-/// A trait object, so that hyper is compiled once for both kinds of stream.
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
-
-async fn serve(socket: Socket, address: SocketAddr, shared: &Shared) -> io::Result<()> {
+async fn serve(socket: Socket, address: SocketAddr, buffers: &Buffers, shared: &Shared) -> io::Result<()> {
     let options = &shared.options;
     let mut connection = Connection { certificates: Vec::new(), user: LocalUser::between(address, socket.address()?) };
     let activity = &socket.activity();
@@ -229,7 +262,7 @@ async fn serve(socket: Socket, address: SocketAddr, shared: &Shared) -> io::Resu
         let in_progress = activity.upgrade();
         request.extensions_mut().insert(peer);
         request.extensions_mut().insert(Arc::clone(connection));
-        let response = respond(request, shared).await.unwrap_or_else(&*options.error_response);
+        let response = respond(request, buffers, shared).await;
         // The closure lives as long as the body.
         let hold = move |never: Infallible| {
             let _held = &in_progress;
@@ -244,40 +277,82 @@ async fn serve(socket: Socket, address: SocketAddr, shared: &Shared) -> io::Resu
         .header_read_timeout(options.io_timeout)
         .max_buf_size(MAX_BUFFER_BYTES)
         .writev(true);
-    builder.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+    builder.serve_connection(TokioIo::new(Metered { stream, buffers }), service).await.map_err(io::Error::other)
 }
 
 async fn handshake(socket: Socket, config: &TlsSource) -> io::Result<TlsStream<Socket>> {
     let in_progress = socket.first_byte().await?;
-    let stream = TlsAcceptor::from(config()).accept(socket).await?;
+    let mut stream = TlsAcceptor::from(config()).accept(socket).await?;
+    stream.get_mut().1.set_buffer_limit(Some(MAX_UNSENT_TLS_BYTES));
     in_progress.set(Instant::now());
     Ok(stream)
 }
 
-async fn respond(request: hyper::Request<Incoming>, shared: &Shared) -> Result<Response, StatusCode> {
-    let Shared { options, handler, .. } = shared;
+async fn respond(request: hyper::Request<Incoming>, buffers: &Buffers, shared: &Shared) -> Response {
+    let Shared { options, handler } = shared;
     let (head, body) = request.into_parts();
-    let read = timeout(options.io_timeout, read_body(body, shared)).await;
-    let (body, _permit) = read.map_err(|_| StatusCode::REQUEST_TIMEOUT)??;
-    let response = handler(Request::from_parts(head, body));
-    timeout(options.handler_timeout, response).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT)
+    let mut lease = options.memory.empty();
+    let body = match timeout(options.io_timeout, read_body(body, &mut lease, buffers, options)).await {
+        Ok(Ok(body)) => body,
+        Ok(Err(status)) => return closing((options.error_response)(status)),
+        Err(_) => return closing((options.error_response)(StatusCode::REQUEST_TIMEOUT)),
+    };
+
+    let response = timeout(options.handler_timeout, handler(Request::from_parts(head, body))).await;
+    let response = response.map_err(|_| StatusCode::GATEWAY_TIMEOUT).and_then(|response| keep(response, lease));
+    let response = response.unwrap_or_else(&*options.error_response);
+    if buffers.is_costly() { closing(response) } else { response }
+}
+
+fn closing(mut response: Response) -> Response {
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
+}
+
+/// Turns the lease of a request's body into that of the response, which a client may be slow to read.
+fn keep(mut response: Response, mut lease: Lease) -> Result<Response, StatusCode> {
+    if let Body::Full(bytes) = response.body_mut()
+        && bytes.len() > INCLUDED_BYTES
+    {
+        if !memory::resize(&mut lease, bytes.len()) {
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
+        *bytes = memory::hold(std::mem::take(bytes), lease);
+    }
+    Ok(response)
 }
 
 /// Copies the chunks, because each of many small ones could keep a whole read buffer alive.
-async fn read_body(mut body: Incoming, shared: &Shared) -> Result<(Bytes, SemaphorePermit<'_>), StatusCode> {
-    // Waiting for the budget with a part of it in hand could deadlock.
-    let reserve =
-        |size: usize| shared.body_budget.try_acquire_many(size as u32).map_err(|_| StatusCode::SERVICE_UNAVAILABLE);
+///
+/// The lease grows with the received bytes, so that a stalled client holds little. Waiting with a part in hand could deadlock.
+/// Instead, a body fails once its rest cannot fit, so in a burst the most advanced ones complete.
+async fn read_body(
+    mut body: Incoming,
+    lease: &mut Lease,
+    buffers: &Buffers,
+    options: &Options,
+) -> Result<Bytes, StatusCode> {
     let mut bytes = Vec::new();
-    let mut reserved = reserve(0)?;
-    while body.size_hint().lower().saturating_add(bytes.len() as u64) <= shared.options.max_body_bytes as u64 {
-        // The rest of a body that cannot fit is not waited for.
-        if body.size_hint().lower() > (shared.body_budget.available_permits() + FREE_BODY_BYTES) as u64 {
+    loop {
+        let expected = body.size_hint().lower().saturating_add(bytes.len() as u64);
+        if expected > options.max_body_bytes as u64 {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        let fills_buffer = bytes.len() > INCLUDED_BYTES && !body.is_end_stream();
+        if (fills_buffer && !buffers.grow()) || !memory::has_space(lease, expected as usize) {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }
-        let Some(frame) = body.frame().await else { return Ok((bytes.into(), reserved)) };
-        bytes.extend_from_slice(&frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default());
-        reserved.merge(reserve(bytes.len().saturating_sub(FREE_BODY_BYTES) - reserved.num_permits())?);
+
+        let most = if body.size_hint().exact().is_some() { expected as usize } else { options.max_body_bytes };
+        let Some(frame) = body.frame().await else { return Ok(bytes.into()) };
+        let chunk = frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default();
+        if bytes.len() + chunk.len() > bytes.capacity() {
+            let capacity = (2 * bytes.capacity()).min(most).max(bytes.len() + chunk.len());
+            if !memory::resize(lease, capacity) {
+                return Err(StatusCode::SERVICE_UNAVAILABLE);
+            }
+            bytes.reserve_exact(capacity - bytes.len());
+        }
+        bytes.extend_from_slice(&chunk);
     }
-    Err(StatusCode::PAYLOAD_TOO_LARGE)
 }

@@ -2,6 +2,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use milena_memory::{Budget, Share, Use};
+
 use super::*;
 
 const SHORT: Duration = Duration::from_millis(200);
@@ -9,6 +11,7 @@ const SHORT: Duration = Duration::from_millis(200);
 async fn handle(request: Request) -> Response {
     match request.uri().path() {
         "/never" => std::future::pending().await,
+        "/large" => text(StatusCode::OK, vec![b'x'; 1 << 20]),
         "/panic" => panic!("a bug in the handler"),
         "/endless" => {
             let (chunks, body) = Body::channel();
@@ -73,14 +76,50 @@ fn a_client_that_sends_all_of_a_rejected_body_gets_the_response() {
     assert!(receive(stream).starts_with("HTTP/1.1 413"));
 }
 
+fn smallest_share() -> Share {
+    Budget::new(Some(128 << 20)).share(Use::HttpBodies).clone()
+}
+
+fn status(server: &Server, path: &str, size: usize) -> String {
+    receive(send(server, path, &format!("content-length: {size}\r\n\r\n{}", "x".repeat(size))))[9..12].to_owned()
+}
+
 #[test]
 fn the_body_budget_counts_only_received_bytes() {
-    let server = start(Options { body_budget_bytes: 10_000, ..Options::default() });
+    let memory = smallest_share();
+    let server = start(Options { memory: memory.clone(), ..Options::default() });
     let _stalled = [(); 20].map(|()| send(&server, "/", "content-length: 4000000\r\n\r\nx"));
-    for (size, status) in [(26_000, 200), (27_000, 503), (26_000, 200)] {
-        let response = receive(send(&server, "/", &format!("content-length: {size}\r\n\r\n{}", "x".repeat(size))));
-        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{size}: {response:.40}");
-    }
+    assert_eq!(status(&server, "/", 4 << 20), "200");
+
+    let mut others = memory.empty();
+    others.resize(2 << 20);
+    assert_eq!([4 << 20, 26_000].map(|size| status(&server, "/", size)), ["503", "200"]);
+}
+
+#[test]
+fn a_used_up_share_refuses_large_responses_and_still_serves_probes() {
+    let memory = smallest_share();
+    let server = start(Options { memory: memory.clone(), ..Options::default() });
+    let others = memory.try_take(memory.limit()).unwrap();
+    assert_eq!(["/large", "/"].map(|path| status(&server, path, 2)), ["503", "200"]);
+
+    drop(others);
+    assert_eq!(status(&server, "/large", 2), "200");
+}
+
+#[test]
+fn the_connections_of_a_listener_take_a_quarter_of_the_share() {
+    let memory = smallest_share();
+    let server = start(Options { memory: memory.clone(), refuses_when_full: true, ..Options::default() });
+    let open = || {
+        let mut stream = send(&server, "/", "expect: 100-continue\r\ncontent-length: 1\r\n\r\n");
+        stream.read_exact(&mut [0; 25]).unwrap();
+        stream
+    };
+    let _busy = [(); 64].map(|()| open());
+
+    assert_eq!(memory.used(), memory.limit() / 4);
+    assert!(receive(TcpStream::connect(server.address()).unwrap()).starts_with("HTTP/1.1 503"));
 }
 
 #[test]

@@ -130,7 +130,7 @@ impl Node {
                 transport: Arc::new(ActiveController::new(&env, &config, member.quorum.leader(), local)),
                 storage: Arc::clone(&storage),
                 policies: member.quorum.policies(),
-                schemas: Some(Validation::new(&registry)),
+                schemas: Some(Validation::new(&registry, &env)),
                 image: loaded.image,
                 kraft_version,
                 updates,

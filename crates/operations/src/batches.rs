@@ -1,17 +1,17 @@
 //! Fetches a partition's batches. A consumer would hide their headers, the markers and the state of transactions.
 
+mod reader;
+
 use std::ops::{ControlFlow, Range};
 
-use milena_client::{Client, Error, Target, TopicPartition, check};
-use milena_protocol::ErrorCode;
-use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use bytes::Bytes;
+use milena_memory::{Exhausted, Lease};
 use milena_protocol::messages::fetch_response::AbortedTransaction;
-use milena_records::{AnyBatch, Batch, BatchError, Decompressor, EndTransaction, Record, any_batches};
+use milena_records::{
+    AnyBatch, Batch, BatchError, CompressionError, Decompressor, EndTransaction, Record, RecordError, any_batches,
+};
 
-/// Limit on the records of one batch.
-pub const MAX_DECOMPRESSED_BYTES: usize = 32 << 20;
-/// The versions of Fetch that have an isolation level and identify topics by name.
-const VERSIONS: Range<i16> = 4..13;
+pub use self::reader::{Needs, ReadError, Reader, max_decompressed_bytes, reserve};
 
 /// A batch that is damaged or too large.
 #[derive(Debug, thiserror::Error)]
@@ -19,12 +19,36 @@ const VERSIONS: Range<i16> = 4..13;
 pub struct Unreadable {
     offset: i64,
     cause: String,
+    /// What could help.
+    pub fault: Fault,
+}
+
+/// Why a batch is [`Unreadable`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// Its bytes are wrong.
+    Damaged,
+    /// It never fits the memory for reads.
+    TooLarge,
+    /// Other reads have that memory now.
+    Busy,
 }
 
 impl Unreadable {
-    /// For the batch that holds `offset`.
+    /// For the damaged batch that holds `offset`.
     pub fn at(offset: i64, cause: impl std::fmt::Display) -> Self {
-        Self { offset, cause: cause.to_string() }
+        Self { offset, cause: cause.to_string(), fault: Fault::Damaged }
+    }
+
+    fn too_large(offset: i64, cause: impl std::fmt::Display) -> Self {
+        Self { offset, cause: format!("{cause}. Read it with a Kafka client."), fault: Fault::TooLarge }
+    }
+
+    fn exhausted(offset: i64, error: Exhausted) -> Self {
+        if error.is_permanent() {
+            return Self::too_large(offset, error);
+        }
+        Self { offset, cause: format!("{error}. Try again."), fault: Fault::Busy }
     }
 }
 
@@ -70,71 +94,29 @@ pub struct StoredRecord<'a> {
 /// The response to one fetch.
 pub struct Fetched {
     /// The batches. The last one may be cut.
-    pub bytes: Vec<u8>,
+    pub bytes: Bytes,
     aborted: Vec<AbortedTransaction>,
     last_stable: i64,
-}
-
-/// Fetches from `offset`, up to the high watermark.
-///
-/// # Errors
-/// The partition has an error, or its leader does not respond.
-pub async fn fetch(client: &Client, partition: &TopicPartition, offset: i64, max_bytes: i32) -> Result<Fetched, Error> {
-    // Only `read_committed` lists aborted transactions, and only `read_uncommitted` passes the last stable offset.
-    let committed = fetch_committed(client, partition, offset, max_bytes).await?;
-    if committed.bytes.is_empty() { request(client, partition, offset, max_bytes, 0).await } else { Ok(committed) }
-}
-
-/// Fetches from `offset`, up to the last stable offset.
-///
-/// # Errors
-/// As for [`fetch`].
-pub async fn fetch_committed(
-    client: &Client,
-    partition: &TopicPartition,
-    offset: i64,
-    max_bytes: i32,
-) -> Result<Fetched, Error> {
-    request(client, partition, offset, max_bytes, 1).await
-}
-
-async fn request(
-    client: &Client,
-    at: &TopicPartition,
-    offset: i64,
-    max_bytes: i32,
-    isolation_level: i8,
-) -> Result<Fetched, Error> {
-    let partition = FetchPartition {
-        partition: at.partition,
-        fetch_offset: offset,
-        partition_max_bytes: max_bytes,
-        ..Default::default()
-    };
-    let topics = vec![FetchTopic { topic: (&*at.topic).into(), partitions: vec![partition], ..Default::default() }];
-    let request = FetchRequest { max_bytes, isolation_level, topics, ..Default::default() };
-    let read = client.call(Target::Leader(&at.topic, at.partition), &request).versions(VERSIONS).read(|response| {
-        check(response.error_code, None)?;
-        // A throttled response has no partitions, and is retried.
-        let data = response.responses.first().and_then(|topic| topic.partitions.first());
-        let data = data.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
-        check(data.error_code, None)?;
-        Ok(Fetched {
-            bytes: data.records.as_ref().map(|records| records.bytes().to_vec()).unwrap_or_default(),
-            aborted: data.aborted_transactions.clone().unwrap_or_default(),
-            last_stable: data.last_stable_offset,
-        })
-    });
-    Box::pin(read).await
+    needs: Needs,
+    lease: Lease,
+    /// The part of the lease that is not for the copies of one record.
+    fixed_bytes: usize,
 }
 
 impl Fetched {
+    /// Frees the batches, and returns a lease for the `bytes` that a visit has made of them.
+    pub fn into_lease(mut self, bytes: usize) -> Lease {
+        self.lease.resize(bytes);
+        self.lease
+    }
+
     /// Visits the records in `range` until `visit` breaks. Returns the offset to continue from, which is above the start.
     ///
     /// # Errors
-    /// That of `visit`, or an unreadable batch. One with a wrong checksum ends a visit that has begun before it.
+    /// That of `visit`, or an unreadable batch. One that is too large or has a wrong checksum ends a visit that has begun
+    /// before it.
     pub fn visit<E: From<Unreadable>>(
-        self,
+        &mut self,
         range: Range<i64>,
         visit: &mut dyn FnMut(&StoredRecord<'_>) -> Result<ControlFlow<()>, E>,
     ) -> Result<i64, E> {
@@ -146,7 +128,7 @@ impl Fetched {
     /// # Errors
     /// As for `visit`.
     pub fn visit_unverified<E: From<Unreadable>>(
-        self,
+        &mut self,
         range: Range<i64>,
         visit: &mut dyn FnMut(&StoredRecord<'_>) -> Result<ControlFlow<()>, E>,
     ) -> Result<i64, E> {
@@ -155,13 +137,14 @@ impl Fetched {
     }
 
     fn visit_if<E: From<Unreadable>>(
-        mut self,
+        &mut self,
         verify: fn(&AnyBatch<'_>) -> Result<(), BatchError>,
         range: Range<i64>,
         visit: &mut dyn FnMut(&StoredRecord<'_>) -> Result<ControlFlow<()>, E>,
     ) -> Result<i64, E> {
         let (bytes, mut next) = (std::mem::take(&mut self.bytes), range.start);
-        let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
+        let mut decompressor = Decompressor::new(max_decompressed_bytes(self.lease.share()));
+        let mut has_visited = false;
         for stored in any_batches(&bytes) {
             let stored = stored.and_then(|batch| verify(&batch).map(|()| batch));
 
@@ -179,11 +162,28 @@ impl Fetched {
                 }
             };
             let visibility = self.visibility(&batch);
-            for record in batch.records(&mut decompressor).map_err(unreadable(next))? {
+            let records = match batch.records(&mut decompressor) {
+                Err(_) if next > range.start => break,
+                Err(RecordError::Compression(error @ CompressionError::LimitExceeded { .. })) => {
+                    return Err(Unreadable::too_large(next, error).into());
+                }
+                records => records.map_err(unreadable(next))?,
+            };
+
+            for record in records {
                 let record = record.map_err(unreadable(next))?;
                 let (offset, timestamp) = (record.offset(&batch), record.timestamp(&batch));
+                if !range.contains(&offset) {
+                    continue;
+                }
+                match self.lease_copies(&record) {
+                    Ok(()) => has_visited = true,
+                    Err(_) if has_visited => return Ok(offset),
+                    Err(error) => return Err(Unreadable::exhausted(offset, error).into()),
+                }
+
                 let record = StoredRecord { offset, timestamp, record, batch: stored.as_batch().copied(), visibility };
-                if range.contains(&offset) && visit(&record)?.is_break() {
+                if visit(&record)?.is_break() {
                     return Ok(offset + 1);
                 }
             }
@@ -191,6 +191,11 @@ impl Fetched {
         }
         // Without a batch, compaction has removed the rest of the range.
         Ok(if next == range.start { range.end } else { next.min(range.end) })
+    }
+
+    fn lease_copies(&mut self, record: &Record<'_>) -> Result<(), Exhausted> {
+        let bytes = self.fixed_bytes + self.needs.copies * (self.needs.copy_bytes)(record);
+        self.lease.try_resize(bytes.max(self.lease.bytes()))
     }
 
     /// Must be called for each batch in order, because a marker ends its producer's aborted transaction.
@@ -218,9 +223,33 @@ fn unreadable<E: std::fmt::Display>(offset: i64) -> impl Fn(E) -> Unreadable {
 
 #[cfg(test)]
 mod tests {
-    use milena_records::BatchBuilder;
+    use milena_memory::{Budget, Use};
+    use milena_records::{BatchBuilder, Compression};
 
     use super::*;
+
+    /// On a node with 128 MiB.
+    fn fetched(bytes: Vec<u8>) -> Fetched {
+        let lease = Budget::new(Some(128 << 20)).share(Use::HttpReads).empty();
+        let needs = Needs { bytes: 0, copies: 4, copy_bytes: |record| record.value.map_or(0, <[u8]>::len) };
+        Fetched { bytes: bytes.into(), aborted: Vec::new(), last_stable: 3, needs, lease, fixed_bytes: 0 }
+    }
+
+    #[test]
+    fn a_visit_ends_before_a_batch_or_a_record_that_the_memory_cannot_hold() {
+        let sizes = [1 << 20, 20 << 20, 10, 1_900_000];
+        let batch = |offset: i64| {
+            let mut builder = BatchBuilder::new().base_offset(offset).compression(Compression::Gzip, 1);
+            builder.push(0, None, Some(&vec![0; sizes[offset as usize]]), &[]);
+            builder.build().unwrap()
+        };
+        let visit = |start| {
+            let mut fetched = fetched((start..4).flat_map(batch).collect());
+            fetched.visit::<Unreadable>(start..4, &mut |_| Ok(ControlFlow::Continue(()))).map_err(|error| error.fault)
+        };
+
+        assert_eq!([0, 1, 2, 3].map(visit), [Ok(1), Err(Fault::TooLarge), Ok(3), Err(Fault::TooLarge)]);
+    }
 
     /// The response to a fetch from `start`. Each batch has one record, and the one at offset 1 is damaged.
     fn damaged(start: i64) -> Fetched {
@@ -235,7 +264,7 @@ mod tests {
             }
             bytes
         };
-        Fetched { bytes: (start..3).flat_map(batch).collect(), aborted: Vec::new(), last_stable: 3 }
+        fetched((start..3).flat_map(batch).collect())
     }
 
     #[test]

@@ -4,10 +4,15 @@ use std::time::Duration;
 
 use milena_client::admin::ScramMechanism;
 use milena_client::{Client, ClientBuilder, Connection, Error, Target};
+use milena_memory::Share;
 use tokio::time::{sleep, timeout};
 
 use crate::users::password_login;
 
+/// Limit on the logins of one console or proxy.
+pub const MAX_LOGINS: usize = 64;
+/// About the memory of a login's Kafka clients, with their connections to a few brokers.
+pub const LOGIN_BYTES: usize = 128 << 10;
 /// The longest pause between two checks of a login, and the timeout of one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest pause after a check that has succeeded, and after one that has failed.
@@ -15,6 +20,11 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A login is suspended this long after its last successful check began. Work in progress then ends within the minute.
 pub const MAX_UNCHECKED: Duration = Duration::from_secs(45);
+
+/// How many logins fit an eighth of `memory`.
+pub fn max_logins(memory: &Share) -> usize {
+    MAX_LOGINS.min(memory.limit() / 8 / LOGIN_BYTES)
+}
 
 /// A listener's mechanisms that take a password. SCRAM is first, because it does not send the password.
 pub fn password_mechanisms(enabled: &[String]) -> Vec<&'static str> {

@@ -19,6 +19,11 @@ impl<K: Ord + Copy, V> Cache<K, V> {
         Self { entries: BTreeMap::new(), sizes: Vec::new(), bytes: 0, max_bytes, rng: SimRng::new(1) }
     }
 
+    /// The size of all values.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The cached value.
     pub fn get(&self, key: K) -> Option<&V> {
         self.entries.get(&key)

@@ -13,6 +13,8 @@ use crate::subject::{DEFAULT_CONTEXT, is_context, qualify};
 /// Not forms or plain text, which any web page can post to a registry on the reader's machine.
 const BODY_TYPES: [&str; 4] =
     [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
+/// A parsed parameter takes fifty times its shortest text.
+const MAX_PARAMETERS: usize = 256;
 
 /// A version in a path or a reference.
 #[derive(Debug, Clone, Copy)]
@@ -164,8 +166,12 @@ impl Request {
         if matches!(method, "POST" | "PUT") && !content_type.is_none_or(is_body_type) {
             return Err(Code::UnsupportedMediaType.error(format!("Send the body with Content-Type: {CONTENT_TYPE}")));
         }
-        let query = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
-        Ok(Self { route, context, query, body: body.to_vec() })
+
+        let query = form_urlencoded::parse(query.as_bytes());
+        if query.count() > MAX_PARAMETERS {
+            return Err(Code::BadRequest.error(format!("The URL has more than {MAX_PARAMETERS} parameters")));
+        }
+        Ok(Self { route, context, query: query.into_owned().collect(), body: body.to_vec() })
     }
 
     /// The type and the name of the resource in the path.

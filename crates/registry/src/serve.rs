@@ -86,7 +86,8 @@ impl Operation {
     /// Does nothing yet.
     pub fn new(store: &Store, request: Arc<Request>, rights: Arc<dyn Rights>) -> Arc<Self> {
         let cluster_id = store.cluster_id().to_owned();
-        Arc::new(Self { request, rights, cluster_id, work: Arc::default(), subject_lock: OnceLock::new() })
+        let work = Arc::new(Work::new(store.memory()).into());
+        Arc::new(Self { request, rights, cluster_id, work, subject_lock: OnceLock::new() })
     }
 
     fn decide(&self, state: &State) -> Option<(Vec<Record>, Response)> {
@@ -97,8 +98,19 @@ impl Operation {
     /// effect, such as a repeated registration, is no [`Change`].
     pub async fn try_write(self: &Arc<Self>, store: &Store) -> Option<(Response, Option<Change>)> {
         let this = Arc::clone(self);
+        let adds = matches!(
+            self.request.route,
+            Route::Subject(_, SubjectRoute::Register)
+                | Route::Settings(_, SettingsRoute::SetConfig | SettingsRoute::SetMode)
+        );
+        let max_bytes = store.near_limit().filter(|_| adds);
         let written = store.write(move |state| {
-            let Some((records, response)) = this.decide(state) else { return (Vec::new(), None) };
+            let Some((mut records, mut response)) = this.decide(state) else { return (Vec::new(), None) };
+            if let Some(max_bytes) = max_bytes.filter(|max_bytes| !records.is_empty() && state.bytes() > *max_bytes) {
+                records.clear();
+                response = StoreError::Full(max_bytes >> 20).into();
+            }
+
             let scope = match &this.request.route {
                 Route::Subject(subject, _) => state.follow_alias(subject).into_owned(),
                 _ => this.request.resource().1,

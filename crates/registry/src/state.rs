@@ -4,6 +4,7 @@ mod changes;
 mod references;
 mod replay;
 mod scopes;
+mod size;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;

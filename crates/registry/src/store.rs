@@ -7,6 +7,7 @@
 mod batch;
 mod error;
 mod follower;
+mod limits;
 mod replay;
 mod shared;
 mod workers;

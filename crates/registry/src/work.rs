@@ -9,7 +9,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_schema::{Format, Level, ParsedSchema, Policy, References};
+use milena_schema::{Format, Job, Level, Memory, ParsedSchema, Policy, References};
 
 use crate::error::{ApiError, Result};
 use crate::schema::{Guid, Schema};
@@ -76,9 +76,14 @@ pub(crate) struct Work {
     pending: VecDeque<Task>,
     inline_bytes: usize,
     check_time: Duration,
+    pub(crate) memory: Memory,
 }
 
 impl Work {
+    pub(crate) fn new(memory: &Memory) -> Self {
+        Self { memory: memory.clone(), ..Self::default() }
+    }
+
     pub(crate) fn start_decision(&mut self) {
         self.pending.clear();
         self.inline_bytes = 0;
@@ -163,7 +168,8 @@ impl Work {
             bytes.update(|bytes| bytes + BYTES_PER_SCHEMA + schema.text().len() + referenced);
             (bytes.get() <= INLINE_BYTES).then_some(references)
         };
-        let mut worker = Worker { references: &references, should_stop: &|| true, new: None };
+        let memory = &self.memory.clone();
+        let mut worker = Worker { references: &references, should_stop: &|| true, memory, may_block: false, new: None };
         while !is_blocked && self.run_next(&mut worker).is_some() {}
         self.inline_bytes = bytes.get();
     }
@@ -179,7 +185,14 @@ impl Work {
         let start = clock();
         let deadline = start + CHECK_BUDGET.saturating_sub(self.check_time);
         let should_stop = || is_abandoned() || clock() >= deadline;
-        let mut worker = Worker { references: &|it| Some(references(it)), should_stop: &should_stop, new: None };
+        let memory = &self.memory.clone();
+        let mut worker = Worker {
+            references: &|it| Some(references(it)),
+            should_stop: &should_stop,
+            memory,
+            may_block: true,
+            new: None,
+        };
         while !is_abandoned() && self.run_next(&mut worker).is_some() && clock() < start + TIME_SLICE {}
         if is_comparing {
             self.check_time += clock().saturating_sub(start);
@@ -225,18 +238,49 @@ fn undecided() -> ApiError {
 struct Worker<'w> {
     references: &'w dyn Fn(&Schema) -> Option<Result<References>>,
     should_stop: &'w dyn Fn() -> bool,
+    memory: &'w Memory,
+    /// Whether it may wait for memory.
+    may_block: bool,
     /// The new schema of the comparisons. A waiting request keeps none, so the number of threads limits their memory.
-    new: Option<Result<ParsedSchema>>,
+    new: Option<Result<Measured<ParsedSchema>>>,
 }
 
-impl Worker<'_> {
-    fn parse(&self, schema: &Schema) -> Option<Result<ParsedSchema>> {
-        let references = (self.references)(schema)?;
-        Some(references.and_then(|it| Ok(ParsedSchema::parse_stored(schema.format(), schema.text(), &it)?)))
+/// A part of a schema, with the memory that the schema takes once it is parsed.
+struct Measured<T> {
+    value: T,
+    bytes: usize,
+}
+
+impl<'w> Worker<'w> {
+    fn job(&self, bytes: usize) -> Option<Job<'w>> {
+        if self.may_block { Some(self.memory.job(bytes)) } else { self.memory.try_job(bytes) }
+    }
+
+    /// Runs `parse` with the schema's references, once there is memory for it.
+    fn with_memory<T>(
+        &self,
+        schema: &Schema,
+        parse: impl FnOnce(References) -> Result<T>,
+    ) -> Option<Result<Measured<T>>> {
+        let measure = |value| Ok(Measured { bytes: self.memory.schema_bytes(schema.text(), &value)?, value });
+        let Measured { value: references, bytes } = match (self.references)(schema)?.and_then(measure) {
+            Ok(references) => references,
+            Err(error) => return Some(Err(error)),
+        };
+
+        // The syntax tree exists beside the result.
+        let _job = self.job(2 * bytes)?;
+        Some(parse(references).map(|value| Measured { value, bytes }))
+    }
+
+    fn parse(&self, schema: &Schema) -> Option<Result<Measured<ParsedSchema>>> {
+        self.with_memory(schema, |references| {
+            Ok(ParsedSchema::parse_stored(schema.format(), schema.text(), &references)?.within(self.memory))
+        })
     }
 
     fn print(&self, schema: &Schema, form: Form) -> Option<Result<String>> {
-        Some((self.references)(schema)?.and_then(|references| {
+        let printed = self.with_memory(schema, |references| {
             let parse = || ParsedSchema::parse_stored(schema.format(), schema.text(), &references);
             Ok(match form {
                 Form::Stored => parse()?.text(),
@@ -252,7 +296,8 @@ impl Worker<'_> {
                     parse(schema.format(), schema.text(), &references).map(|_| String::new())?
                 }
             })
-        }))
+        });
+        Some(printed?.map(|printed| printed.value))
     }
 
     fn compare(&mut self, new: &Schema, old: &Schema, (level, policy, is_latest): Rules) -> Option<Vec<String>> {
@@ -264,9 +309,12 @@ impl Worker<'_> {
             (Err(error), _) => return Some(vec![error.to_string()]),
             (_, Err(error)) => return Some(vec![format!("the old schema cannot be compared: {error}")]),
         };
+
+        let _job = self.job(new.bytes + old.bytes)?;
+        let (new, old) = (&new.value, &old.value);
         let mut reasons = Vec::new();
         for direction in level.directions {
-            reasons.extend(new.incompatibilities_unless(&old, *direction, policy, is_latest, self.should_stop)?);
+            reasons.extend(new.incompatibilities_unless(old, *direction, policy, is_latest, self.should_stop)?);
         }
         reasons.dedup();
         Some(reasons)

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
-use serde::de::{self, Deserializer, SeqAccess, Visitor};
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::error::{Code, RestError, Result};
@@ -35,15 +35,104 @@ pub(crate) struct Parsed {
     pub(crate) schemas: [Option<SchemaName>; 2],
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = r#"an object such as {"records":[{"value":...}]}"#)]
-struct BodyJson<'a> {
-    #[serde(borrow)]
-    records: Limited<RecordJson<'a>, MAX_RECORDS>,
-    key_schema: Option<String>,
-    key_schema_id: Option<u32>,
-    value_schema: Option<String>,
-    value_schema_id: Option<u32>,
+/// Ensures so many bytes of memory for the request in all.
+pub(crate) type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<()>;
+
+#[derive(Deserialize, Clone, Copy)]
+#[serde(field_identifier, rename_all = "snake_case")]
+enum BodyField {
+    Records,
+    KeySchema,
+    KeySchemaId,
+    ValueSchema,
+    ValueSchemaId,
+}
+
+/// Visits a body. It converts and accounts for each record at once, because a record is much larger than its shortest text.
+struct Parser<'a> {
+    format: Format,
+    records: Records,
+    reserve: Reserve<'a>,
+    reserved: usize,
+    /// Why a record has stopped the parser.
+    failure: Option<RestError>,
+}
+
+/// Visits the list of records.
+struct RecordList<'p, 'a>(&'p mut Parser<'a>);
+
+impl Parser<'_> {
+    fn add(&mut self, record: RecordJson<'_>) -> Result<()> {
+        let index = self.records.entries.len();
+        if index == MAX_RECORDS {
+            return Err(Code::TOO_LARGE.because(format!("{TOO_MANY} {MAX_RECORDS} items")));
+        }
+
+        let entry = entry(record, self.format, &mut self.records);
+        let entry = entry.map_err(|error| error.code.because(format!("records[{index}]: {}", error.message)))?;
+        self.reserved += entry.size();
+        (self.reserve)(self.reserved)?;
+        self.records.entries.push(entry);
+        Ok(())
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Parser<'_> {
+    type Value = [Option<SchemaName>; 2];
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(r#"an object such as {"records":[{"value":...}]}"#)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<Self::Value, A::Error> {
+        let [mut key_id, mut value_id]: [Option<u32>; 2] = [None; 2];
+        let [mut key_text, mut value_text]: [Option<String>; 2] = [None, None];
+        let mut is_seen = [false; 5];
+        while let Some(field) = map.next_key::<BodyField>()? {
+            if std::mem::replace(&mut is_seen[field as usize], true) {
+                return Err(de::Error::custom("duplicate field"));
+            }
+            match field {
+                BodyField::Records => map.next_value_seed(RecordList(self))?,
+                BodyField::KeySchema => key_text = map.next_value()?,
+                BodyField::KeySchemaId => key_id = map.next_value()?,
+                BodyField::ValueSchema => value_text = map.next_value()?,
+                BodyField::ValueSchemaId => value_id = map.next_value()?,
+            }
+        }
+
+        if !is_seen[BodyField::Records as usize] {
+            return Err(de::Error::missing_field("records"));
+        }
+        let schemas = [(key_id, key_text), (value_id, value_text)];
+        Ok(schemas.map(|(id, text)| id.map(SchemaName::Id).or(text.map(SchemaName::Text))))
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for RecordList<'_, '_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> std::result::Result<(), D::Error> {
+        deserializer.deserialize_seq(self)
+    }
+}
+
+impl<'de> Visitor<'de> for RecordList<'_, '_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> std::result::Result<(), A::Error> {
+        while let Some(record) = list.next_element()? {
+            if let Err(error) = self.0.add(record) {
+                self.0.failure = Some(error);
+                return Err(de::Error::custom("a record has failed"));
+            }
+        }
+        Ok(())
+    }
 }
 
 #[derive(Deserialize)]
@@ -97,24 +186,23 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for ListVisitor<T,
     }
 }
 
-pub(crate) fn parse(body: &[u8], media_type: &str, format: Format) -> Result<Parsed> {
+pub(crate) fn parse(body: &[u8], media_type: &str, format: Format, reserve: Reserve<'_>) -> Result<Parsed> {
+    // The records' bytes, and their copy in the producer. Until then, a text in another charset takes the copy's place.
+    reserve(2 * body.len())?;
     let text = format::text(body, media_type)?;
-    let json: BodyJson<'_> = serde_json::from_str(&text).map_err(|error| rejection(&error))?;
-    if json.records.0.is_empty() {
+    let reserved = 2 * text.len();
+    reserve(reserved)?;
+
+    let records = Records { bytes: Vec::with_capacity(text.len()), entries: Vec::new() };
+    let mut parser = Parser { format, records, reserve, reserved, failure: None };
+    let mut json = serde_json::Deserializer::from_str(&text);
+    let schemas = json.deserialize_map(&mut parser).and_then(|schemas| json.end().map(|()| schemas));
+    let Parser { records, failure, .. } = parser;
+    let schemas = schemas.map_err(|error| failure.unwrap_or_else(|| rejection(&error)))?;
+
+    if records.entries.is_empty() {
         return Err(Code::INVALID.because("The request has no records."));
     }
-
-    let mut records =
-        Records { bytes: Vec::with_capacity(text.len()), entries: Vec::with_capacity(json.records.0.len()) };
-    for (index, record) in json.records.0.into_iter().enumerate() {
-        let entry = entry(record, format, &mut records);
-        records
-            .entries
-            .push(entry.map_err(|error| error.code.because(format!("records[{index}]: {}", error.message)))?);
-    }
-
-    let schemas = [(json.key_schema_id, json.key_schema), (json.value_schema_id, json.value_schema)];
-    let schemas = schemas.map(|(id, text)| id.map(SchemaName::Id).or(text.map(SchemaName::Text)));
     if schemas.iter().any(Option::is_some) && !matches!(format, Format::Schema(_)) {
         let advice = "A schema needs a Content-Type with avro, jsonschema or protobuf, such as application/vnd.kafka.avro.v2+json.";
         return Err(Code::INVALID.because(advice));
@@ -124,7 +212,10 @@ pub(crate) fn parse(body: &[u8], media_type: &str, format: Format) -> Result<Par
 
 /// Parses a body in each format, and returns how many of them take it.
 pub fn parse_for_fuzzing(body: &[u8]) -> usize {
-    [Format::Json, Format::Binary, Format::Text].into_iter().filter(|format| parse(body, "", *format).is_ok()).count()
+    [Format::Json, Format::Binary, Format::Text]
+        .into_iter()
+        .filter(|format| parse(body, "", *format, &mut |_| Ok(())).is_ok())
+        .count()
 }
 
 fn rejection(error: &serde_json::Error) -> RestError {
@@ -211,7 +302,7 @@ mod tests {
 
     fn value(json: &str, format: Format) -> std::result::Result<Option<String>, u32> {
         let body = format!(r#"{{"records":[{{"value": {json} }}]}}"#);
-        let records = parse(body.as_bytes(), "", format).map_err(|error| error.code.0)?.records;
+        let records = parse(body.as_bytes(), "", format, &mut |_| Ok(())).map_err(|error| error.code.0)?.records;
         Ok(records.get(&records.entries[0].value).map(|bytes| String::from_utf8(bytes.to_vec()).unwrap()))
     }
 
@@ -257,7 +348,7 @@ mod tests {
             (&records(MAX_RECORDS + 1), Some(413)),
             (&format!(r#"{{"records":[{{"value":{}{}}}]}}"#, "[".repeat(100_000), "]".repeat(100_000)), None),
         ] {
-            let found = parse(body.as_bytes(), "", Format::Json).err().map(|error| error.code.0);
+            let found = parse(body.as_bytes(), "", Format::Json, &mut |_| Ok(())).err().map(|error| error.code.0);
             assert_eq!(found, code, "{body:.60}");
         }
     }
@@ -276,7 +367,7 @@ mod tests {
             }
 
             parse_for_fuzzing(&body);
-            let Ok(Parsed { records, .. }) = parse(&body, "", Format::Json) else { continue };
+            let Ok(Parsed { records, .. }) = parse(&body, "", Format::Json, &mut |_| Ok(())) else { continue };
             let expected: Value = serde_json::from_slice(&body).unwrap();
             for (index, entry) in records.entries.iter().enumerate() {
                 let stored: Value = serde_json::from_slice(records.get(&entry.value).unwrap_or(b"null")).unwrap();

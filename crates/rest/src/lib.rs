@@ -30,6 +30,7 @@ use std::sync::Arc;
 
 use milena_client::ClientBuilder;
 use milena_http::Request;
+use milena_memory::Budget;
 use milena_schema::RegistryClient;
 
 pub use body::parse_for_fuzzing;
@@ -48,6 +49,8 @@ pub struct Options {
     pub creates_topics: bool,
     /// The names that the `Host` header may have, besides addresses. `None` allows all.
     pub hosts: Option<Vec<String>>,
+    /// The node's memory.
+    pub memory: Budget,
     /// The node's audit log.
     pub audit: Option<Arc<dyn Audit>>,
 }

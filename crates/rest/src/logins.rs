@@ -1,6 +1,7 @@
 //! A Kafka client for each set of credentials. The proxy has none of its own.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +11,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use milena_client::{Client, ClientBuilder, Error, Producer};
 use milena_http::Request;
 use milena_http::header::{AUTHORIZATION, HeaderValue};
-use milena_operations::logins::{self, Checks, MAX_UNCHECKED};
+use milena_memory::{Lease, Share};
+use milena_operations::logins::{self, Checks, LOGIN_BYTES, MAX_LOGINS, MAX_UNCHECKED, max_logins};
 use milena_schema::RegistryClient;
 use milena_security::sasl::BearerToken;
 use parking_lot::Mutex;
@@ -18,11 +20,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{Code, RestError, Result};
-use crate::resources::WRITE_BYTES;
 use crate::schemas::MAX_ENCODED_BYTES;
 use crate::{Metrics, Options};
 
-const MAX_LOGINS: usize = 64;
 const MAX_IDLE: Duration = Duration::from_mins(5);
 /// SCRAM takes milliseconds of the listener's thread.
 const MAX_CONCURRENT_ATTEMPTS: usize = 2;
@@ -49,6 +49,8 @@ pub(crate) struct Login {
     used: Mutex<Instant>,
     /// When the cluster last accepted the credentials. `None` without any.
     checked: Mutex<Option<Instant>>,
+    /// Once it is open.
+    _memory: Option<Lease>,
 }
 
 impl Login {
@@ -63,6 +65,7 @@ impl Login {
             producer: Mutex::default(),
             used: Instant::now().into(),
             checked: has_credentials.then(Instant::now).into(),
+            _memory: None,
         })
     }
 
@@ -75,7 +78,7 @@ impl Login {
 
         // The proxy's budget limits the memory, and the topic the size of a record. Only a request creates a topic,
         // because a producer would also bring back the deleted ones that it has once written to.
-        let builder = self.client.producer().buffer_memory(2 * WRITE_BYTES).max_block(Duration::from_secs(1));
+        let builder = self.client.producer().buffer_memory(i32::MAX as usize).max_block(Duration::from_secs(1));
         let builder = builder.set("max.request.size", &(2 * MAX_ENCODED_BYTES).to_string())?;
         let builder =
             builder.batch_size(BATCH_BYTES).linger(Duration::from_millis(1)).delivery_timeout(DELIVERY_TIMEOUT);
@@ -133,17 +136,21 @@ type Open = Mutex<HashMap<HeaderValue, Arc<Login>>>;
 pub(crate) struct Logins {
     open: Arc<Open>,
     attempts: Semaphore,
-    /// The latest first.
-    rejected: Mutex<VecDeque<(HeaderValue, Instant)>>,
+    /// The hashes of the headers, the latest first.
+    rejected: Mutex<VecDeque<(u64, Instant)>>,
+    hasher: RandomState,
+    memory: Share,
     metrics: Arc<Metrics>,
 }
 
 impl Logins {
-    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(memory: Share, metrics: Arc<Metrics>) -> Self {
         Self {
             open: Arc::default(),
             attempts: Semaphore::new(MAX_CONCURRENT_ATTEMPTS),
             rejected: Mutex::default(),
+            hasher: RandomState::new(),
+            memory,
             metrics,
         }
     }
@@ -197,7 +204,8 @@ impl Logins {
         // Brokers leave the failure to this node, which records it also if the caller leaves before the last mechanism.
         let user = if let Credentials::Password { user, .. } = credentials { user.as_str() } else { "" };
         let mut failure = FailedLogin { options, request, user, error: Some(Code::UNAUTHORIZED.because(NOT_ACCEPTED)) };
-        if self.rejected.lock().iter().any(|(other, at)| other == header && at.elapsed() < REJECTION_TIME) {
+        let hash = self.hasher.hash_one(header);
+        if self.rejected.lock().iter().any(|(other, at)| *other == hash && at.elapsed() < REJECTION_TIME) {
             return Err(Code::UNAUTHORIZED.because(NOT_ACCEPTED));
         }
 
@@ -232,7 +240,7 @@ impl Logins {
         }
 
         let mut rejected = self.rejected.lock();
-        rejected.push_front((header.clone(), Instant::now()));
+        rejected.push_front((hash, Instant::now()));
         rejected.truncate(MAX_LOGINS);
         Err(Code::UNAUTHORIZED.because(NOT_ACCEPTED))
     }
@@ -240,16 +248,19 @@ impl Logins {
     /// At the limit, it replaces the login that has been idle the longest.
     fn insert(&self, header: &HeaderValue, login: Login) -> Result<Arc<Login>> {
         let mut open = self.open.lock();
-        if open.len() >= MAX_LOGINS && !open.contains_key(header) {
+        let max_logins = max_logins(&self.memory);
+        if open.len() >= max_logins && !open.contains_key(header) {
             let idle = open.iter().filter(|(_, login)| Arc::strong_count(login) == 1);
             let oldest = idle.min_by_key(|(_, login)| *login.used.lock()).map(|(header, _)| header.clone());
-            let busy = || Code::UNAVAILABLE.because(format!("{MAX_LOGINS} other users have requests in progress."));
+            let busy = || Code::UNAVAILABLE.because(format!("{max_logins} other users have requests in progress."));
             open.remove(&oldest.ok_or_else(busy)?);
         }
 
         // The request's own header would keep the connection's read buffer alive.
         let key = HeaderValue::from_bytes(header.as_bytes()).expect("it is a header's value");
-        let login = Arc::clone(open.entry(key).or_insert(login.into()));
+        let mut memory = self.memory.empty();
+        memory.resize(LOGIN_BYTES);
+        let login = Arc::clone(open.entry(key).or_insert(Login { _memory: Some(memory), ..login }.into()));
         self.metrics.logins.store(open.len(), Ordering::Relaxed);
         Ok(login)
     }
@@ -303,11 +314,13 @@ fn remove(open: &Open, login: &Weak<Login>, metrics: &Metrics) {
 
 #[cfg(test)]
 mod tests {
+    use milena_memory::{Budget, Use};
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_further_login_replaces_an_idle_one_and_never_a_busy_one() {
-        let logins = Logins::new(Arc::default());
+        let logins = Logins::new(Budget::default().share(Use::HttpWrites).clone(), Arc::default());
         let login = || Login::new(ClientBuilder::default().bootstrap_servers("unused"), None, true).unwrap();
         let mut busy = Vec::from_iter((0..MAX_LOGINS).map(|number| logins.insert(&number.into(), login()).unwrap()));
         assert_eq!(logins.insert(&MAX_LOGINS.into(), login()).err().map(|it| it.code), Some(Code::UNAVAILABLE));

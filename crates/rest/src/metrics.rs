@@ -8,8 +8,6 @@ use milena_http::StatusCode;
 use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, Labels};
 use parking_lot::Mutex;
 
-use crate::resources::{Budget, READ_BYTES, WRITE_BYTES};
-
 /// What a listener has served. It exists before the [`Proxy`](crate::Proxy), while the node starts.
 #[derive(Default)]
 pub struct Metrics {
@@ -18,8 +16,7 @@ pub struct Metrics {
     written: Counter,
     failed: Counter,
     pub(crate) logins: AtomicUsize,
-    pub(crate) writes: Budget<WRITE_BYTES>,
-    pub(crate) reads: Budget<READ_BYTES>,
+    pub(crate) buffer_bytes: AtomicUsize,
 }
 
 impl Metrics {
@@ -56,8 +53,8 @@ impl Collector for Metrics {
         let help = "Time from sending the records of an HTTP request until all have an outcome.";
         out.histogram("milena_rest_produce_seconds", help, &Labels::default(), &times);
 
-        let help = "Memory for the records of HTTP requests in progress. At 128 MiB, requests get status 503.";
-        out.gauge("milena_rest_buffer_bytes", help).value(self.writes.used());
+        let help = "Memory for the records of HTTP requests in progress. At its limit, requests get status 503.";
+        out.gauge("milena_rest_buffer_bytes", help).value(self.buffer_bytes.load(Ordering::Relaxed));
         let help = "Sets of credentials for which the REST listener has a client, of at most 64.";
         out.gauge("milena_rest_logins", help).value(self.logins.load(Ordering::Relaxed));
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use milena_client::{Delivery, Error, Producer, RecordMetadata};
 use milena_http::header::{self, HeaderName};
 use milena_http::{Request, Response, StatusCode};
+use milena_memory::Use;
 use milena_protocol::ErrorCode;
 use serde_json::json;
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ use crate::shared::Call;
 
 /// A larger body is parsed on another thread, so that it holds up no other connection.
 const MAX_INLINE_BYTES: usize = 128 << 10;
+/// Records of a hundred bytes take about so many times their body. A request waits for that much, and gets more only if it is free.
+const USUAL_GROWTH: usize = 4;
 /// With the delivery timeout, it is below the time of a request. So no record is still retried when its caller repeats it.
 const MAX_PREPARATION: Duration = Duration::from_secs(4);
 /// Further failures get only their error's name, so that the response stays within the request's memory.
@@ -52,20 +55,22 @@ pub(crate) async fn records(call: &Call<'_>, topic: &str, partition: Option<i32>
         ))
     })?;
 
-    let mut parsed = if request.body().len() <= MAX_INLINE_BYTES {
-        body::parse(request.body(), media_type, format)?
+    let mut memory = reserve(call, USUAL_GROWTH * request.body().len()).await?;
+    let (mut parsed, mut memory) = if request.body().len() <= MAX_INLINE_BYTES {
+        (body::parse(request.body(), media_type, format, &mut |bytes| memory.grow(bytes))?, memory)
     } else {
         let (body, media_type) = (request.body().clone(), media_type.to_owned());
-        shared.parsers.run(move || body::parse(&body, &media_type, format)).await?
+        let parse = move || Ok((body::parse(&body, &media_type, format, &mut |bytes| memory.grow(bytes))?, memory));
+        shared.parsers.run(parse).await?
     };
     for entry in &mut parsed.records.entries {
         entry.partition = entry.partition.or(partition);
     }
 
-    let memory = shared.metrics.writes.reserve(parsed.records.size())?;
+    memory.shrink(parsed.records.size());
     let topic = check_target(call, topic, &parsed.records).await?;
     let outgoing = match format {
-        Format::Schema(format) => Box::pin(encode(call, topic, parsed, format)).await?,
+        Format::Schema(format) => Box::pin(encode(call, topic, parsed, format, memory)).await?,
         _ => Outgoing { topic, records: parsed.records, schema_ids: [None; 2], memory },
     };
     send(call, outgoing).await
@@ -73,9 +78,12 @@ pub(crate) async fn records(call: &Call<'_>, topic: &str, partition: Option<i32>
 
 /// `POST /topics/T/raw`.
 pub(crate) async fn raw(call: &Call<'_>, topic: &str) -> Result<Response> {
-    let Call { shared, request, .. } = call;
+    let request = call.request;
     check_encoding(request)?;
-    let query = Query::of(request);
+    let mut memory = reserve(call, 2 * request.body().len()).await?;
+    memory.grow(2 * request.body().len())?;
+
+    let query = Query::of(request)?;
     let mut records = Records::default();
     let mut entry = Entry { key: query.all("key").last().map(|key| records.add(key.as_bytes())), ..Entry::default() };
 
@@ -99,12 +107,17 @@ pub(crate) async fn raw(call: &Call<'_>, topic: &str) -> Result<Response> {
             copied.push(known);
         }
     }
+    records.bytes.reserve_exact(request.body().len());
     entry.value = Some(records.add(request.body()));
     records.entries.push(entry);
 
-    let memory = shared.metrics.writes.reserve(records.size())?;
+    memory.grow(records.size())?;
     let topic = check_target(call, topic, &records).await?;
     send(call, Outgoing { topic, records, schema_ids: [None; 2], memory }).await
+}
+
+async fn reserve(Call { shared, .. }: &Call<'_>, bytes: usize) -> Result<Reserved> {
+    Reserved::wait(shared.options.memory.share(Use::HttpWrites), bytes, &shared.metrics).await
 }
 
 fn check_encoding(request: &Request) -> Result<()> {
@@ -122,12 +135,23 @@ async fn check_target(call: &Call<'_>, topic: &str, records: &Records) -> Result
     Ok(Arc::clone(&topic.name))
 }
 
-async fn encode(call: &Call<'_>, topic: Arc<str>, parsed: Parsed, format: milena_schema::Format) -> Result<Outgoing> {
+async fn encode(
+    call: &Call<'_>,
+    topic: Arc<str>,
+    parsed: Parsed,
+    format: milena_schema::Format,
+    mut memory: Reserved,
+) -> Result<Outgoing> {
     let Call { shared, login, .. } = call;
     let absent = || Code::INVALID_SCHEMA.because("This node has no schema registry. Set milena.registry.listener.");
-    let (registry, name) = (login.registry.clone().ok_or_else(absent)?, Arc::clone(&topic));
-    let (records, schema_ids) = shared.encoders.run(move || schemas::encode(parsed, format, &name, &registry)).await?;
-    Ok(Outgoing { topic, memory: shared.metrics.writes.reserve(records.size())?, records, schema_ids })
+    let registry = login.registry.clone().ok_or_else(absent)?;
+    let encode = move || {
+        let (records, schema_ids) =
+            schemas::encode(parsed, format, &topic, &registry, &mut |bytes| memory.grow(bytes))?;
+        memory.shrink(records.size());
+        Ok(Outgoing { topic, records, schema_ids, memory })
+    };
+    shared.encoders.run(encode).await
 }
 
 /// Sends in a task of its own. If the caller disconnects, its records still go out together, and keep their memory until

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use milena_http::{Method, Request, Response, ResponseFuture, StatusCode, header};
+use milena_memory::Use;
 use tokio::time::Instant;
 
 use crate::describe::{self, find, find_partition};
@@ -30,7 +31,9 @@ pub fn server_options(metrics: &Arc<Metrics>) -> milena_http::Options {
             StatusCode::GATEWAY_TIMEOUT => {
                 Code::UNAVAILABLE.because("The request has timed out. Its records may be written.")
             }
-            StatusCode::SERVICE_UNAVAILABLE => Code::UNAVAILABLE.because("The node is starting or overloaded."),
+            StatusCode::SERVICE_UNAVAILABLE => {
+                Code::UNAVAILABLE.because("The node is starting, or its memory for HTTP is full.")
+            }
             _ => Code(status.as_u16().into()).because(status.canonical_reason().unwrap_or_default()),
         };
         metrics.responded(error.code.status());
@@ -47,7 +50,8 @@ pub fn server_options(metrics: &Arc<Metrics>) -> milena_http::Options {
 impl Proxy {
     /// A proxy that connects to the cluster at its first request.
     pub fn new(options: Options, metrics: Arc<Metrics>) -> Arc<Self> {
-        Arc::new(Self { logins: Logins::new(Arc::clone(&metrics)), shared: Shared::new(options, metrics) })
+        let logins = Logins::new(options.memory.share(Use::HttpWrites).clone(), Arc::clone(&metrics));
+        Arc::new(Self { logins, shared: Shared::new(options, metrics) })
     }
 
     /// Must be called on the thread of an HTTP server.
@@ -102,7 +106,7 @@ impl Proxy {
 }
 
 async fn route(call: &Call<'_>) -> Result<Response> {
-    let Call { shared, login, request, .. } = call;
+    let Call { login, request, .. } = call;
     let topic = async |name| Box::pin(find(&login.client, name, false)).await;
     let described = match Route::of(request.method(), request.uri().path())? {
         Route::Produce(topic, partition) => return produce::records(call, topic, partition).await,
@@ -114,6 +118,5 @@ async fn route(call: &Call<'_>) -> Result<Response> {
         Route::Partitions(name) => describe::partitions(&*topic(name).await?),
         Route::Partition(name, index) => describe::partition(find_partition(&*topic(name).await?, index)?),
     };
-    let text = format!("{described}\n").into_bytes();
-    Ok(respond(StatusCode::OK, shared.metrics.reads.reserve(text.len())?.hold(text)))
+    Ok(respond(StatusCode::OK, format!("{described}\n")))
 }

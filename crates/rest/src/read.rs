@@ -1,17 +1,20 @@
 //! Reads the committed records of one partition. It keeps no state: the response has the offset for the next request.
 
+use std::borrow::Cow;
+use std::io::{self, Write};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use base64::Engine;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, TopicPartition};
-use milena_http::{Request, Response, StatusCode, header};
-use milena_operations::batches::{self, Fetched, StoredRecord, Unreadable, Visibility};
+use milena_http::{Body, Request, Response, StatusCode, header};
+use milena_memory::{Lease, Use};
+use milena_operations::batches::{Fault, Fetched, Needs, ReadError, Reader, StoredRecord, Unreadable, Visibility};
 use milena_protocol::ErrorCode;
-use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until};
 
 use crate::describe::{find, find_partition};
@@ -24,7 +27,7 @@ use crate::shared::Call;
 const NEXT_OFFSET: &str = "milena-next-offset";
 const DEFAULT_BYTES: usize = 1 << 20;
 const MAX_BYTES: usize = 4 << 20;
-/// As JSON. The largest record that the proxy writes fits as base64.
+/// As JSON. The largest record that the proxy writes fits as base64. A small memory limit lowers it.
 const MAX_RECORD_BYTES: usize = 8 << 20;
 /// It leaves time for the last fetch.
 const MAX_WAIT: Duration = Duration::from_secs(25);
@@ -36,32 +39,91 @@ struct Page {
     text: Vec<u8>,
     is_empty: bool,
     next: i64,
+    /// For the text.
+    lease: Lease,
 }
 
+/// How a page is written.
+#[derive(Clone, Copy)]
+struct Layout {
+    format: Format,
+    max_bytes: usize,
+    /// For a page of one record.
+    max_record_bytes: usize,
+}
+
+/// It borrows everything, so that a record takes only the memory of its page.
 #[derive(Serialize)]
 struct RecordJson<'r> {
     topic: &'r str,
-    key: Option<Box<RawValue>>,
-    value: Option<Box<RawValue>>,
+    key: Option<FieldJson<'r>>,
+    value: Option<FieldJson<'r>>,
     partition: i32,
     offset: i64,
     timestamp: i64,
-    headers: Vec<HeaderJson>,
+    #[serde(serialize_with = "headers")]
+    headers: &'r StoredRecord<'r>,
 }
 
 #[derive(Serialize)]
-struct HeaderJson {
-    key: String,
-    value: Option<String>,
+struct HeaderJson<'r> {
+    key: Cow<'r, str>,
+    value: Option<FieldJson<'r>>,
+}
+
+enum FieldJson<'r> {
+    Json(&'r RawValue),
+    Text(&'r str),
+    Binary(&'r [u8]),
+}
+
+impl Serialize for FieldJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        match self {
+            Self::Json(json) => json.serialize(serializer),
+            Self::Text(text) => text.serialize(serializer),
+            Self::Binary(bytes) => serializer.collect_str(&Base64Display::new(bytes, &BASE64)),
+        }
+    }
+}
+
+fn headers<S: Serializer>(stored: &StoredRecord<'_>, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+    let headers = stored.record.headers.iter();
+    serializer.collect_seq(
+        headers.map(|it| HeaderJson { key: String::from_utf8_lossy(it.key), value: it.value.map(FieldJson::Binary) }),
+    )
+}
+
+/// Fails a write that would make the text longer than `max_bytes`.
+struct Bounded<'t> {
+    text: &'t mut Vec<u8>,
+    max_bytes: usize,
+}
+
+impl Write for Bounded<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.text.len() + bytes.len() > self.max_bytes {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.text.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// `GET /topics/T/partitions/P/records`.
 pub(crate) async fn records(call: &Call<'_>, topic: &str, index: i32) -> Result<Response> {
     let Call { shared, login, request, .. } = call;
-    let query = Query::of(request);
+    let query = Query::of(request)?;
     query.check_names(&["offset", "timeout", "max_bytes", "format"])?;
-    let format = format(request, &query)?;
-    let max_bytes = query.number("max_bytes")?.unwrap_or(DEFAULT_BYTES).clamp(1, MAX_BYTES);
+    let memory = shared.options.memory.share(Use::HttpReads);
+    let max_record_bytes = MAX_RECORD_BYTES.min(memory.limit() / 4);
+    let max_bytes = query.number("max_bytes")?.unwrap_or(DEFAULT_BYTES).clamp(1, MAX_BYTES.min(max_record_bytes));
+    let layout = Layout { format: format(request, &query)?, max_bytes, max_record_bytes };
+    let needs = Needs { bytes: max_record_bytes, copies: 0, copy_bytes: |_| 0 };
+    let reader = Reader { client: &login.reader, memory, needs };
     let deadline = Instant::now() + Duration::from_millis(query.number("timeout")?.unwrap_or(0)).min(MAX_WAIT);
 
     let topic = find(&login.reader, topic, false).await?;
@@ -73,22 +135,21 @@ pub(crate) async fn records(call: &Call<'_>, topic: &str, index: i32) -> Result<
 
     loop {
         let turn = login.fetches.acquire().await;
-        let memory = shared.metrics.reads.reserve(MAX_BYTES)?;
-        let fetched = fetch(&login.reader, &partition, offset, max_bytes).await?;
+        let fetched = fetch(&reader, &partition, offset, max_bytes).await?;
         let page = if fetched.bytes.is_empty() {
-            Page { text: b"[]\n".to_vec(), is_empty: true, next: offset }
+            Page { text: b"[]\n".to_vec(), is_empty: true, next: offset, lease: fetched.into_lease(0) }
         } else {
             let partition = partition.clone();
-            shared.parsers.run(move || page(fetched, &partition, offset, max_bytes, format)).await?
+            shared.parsers.run(move || page(fetched, &partition, offset, layout)).await?
         };
-        drop((turn, memory));
+        drop(turn);
 
         // A page of only aborted records or markers is followed by the next at once.
         let has_advanced = std::mem::replace(&mut offset, page.next) < page.next;
         let now = Instant::now();
         let is_over = shared.is_stopping() || now >= if has_advanced { deadline + POLL_INTERVAL } else { deadline };
         if !page.is_empty || is_over {
-            let mut response = respond(StatusCode::OK, shared.metrics.reads.reserve(page.text.len())?.hold(page.text));
+            let mut response = respond(StatusCode::OK, Body::Held(milena_http::hold(page.text, page.lease)));
             response.headers_mut().insert(NEXT_OFFSET, offset.into());
             return Ok(response);
         }
@@ -108,18 +169,21 @@ fn format(request: &Request, query: &Query) -> Result<Format> {
     format.ok_or_else(|| Code::NOT_ACCEPTABLE.because("The formats of a read are json, text and binary."))
 }
 
-async fn fetch(client: &Client, partition: &TopicPartition, offset: i64, max_bytes: usize) -> Result<Fetched> {
-    match batches::fetch_committed(client, partition, offset, max_bytes as i32).await {
-        Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+async fn fetch(reader: &Reader<'_>, partition: &TopicPartition, offset: i64, max_bytes: usize) -> Result<Fetched> {
+    let client = reader.client;
+    match reader.fetch_committed(partition, offset, max_bytes).await {
+        Err(ReadError::Client(error)) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
             let start = bound(client, partition, OffsetSpec::Earliest).await?;
             let end = bound(client, partition, OffsetSpec::Latest).await?;
             Err(Code::MALFORMED
                 .because(format!("The offset {offset} is not in the partition's range, {start} to {end}.")))
         }
-        Err(error) if Code::of(&error) == Code::DENIED => {
+        Err(ReadError::Client(error)) if Code::of(&error) == Code::DENIED => {
             Err(Code::DENIED.because(format!("This user lacks Read on the topic {}.", partition.topic)))
         }
-        fetched => Ok(fetched?),
+        Err(ReadError::Client(error)) => Err(error.into()),
+        Err(ReadError::Memory(error)) => Err(error.into()),
+        Ok(fetched) => Ok(fetched),
     }
 }
 
@@ -131,7 +195,7 @@ async fn bound(client: &Client, partition: &TopicPartition, spec: OffsetSpec) ->
 }
 
 /// Has at least one record if there is any, and otherwise stays within `max_bytes`.
-fn page(fetched: Fetched, partition: &TopicPartition, offset: i64, max_bytes: usize, format: Format) -> Result<Page> {
+fn page(mut fetched: Fetched, partition: &TopicPartition, offset: i64, layout: Layout) -> Result<Page> {
     let mut text = Vec::new();
     let mut left_out = None;
     let next = fetched.visit(offset..i64::MAX, &mut |stored| {
@@ -139,15 +203,15 @@ fn page(fetched: Fetched, partition: &TopicPartition, offset: i64, max_bytes: us
             return Ok(ControlFlow::Continue(()));
         }
 
-        match record(stored, partition, format) {
-            Ok(json) if text.is_empty() || text.len() + json.len() < max_bytes => {
-                text.push(if text.is_empty() { b'[' } else { b',' });
-                text.extend(json);
-                Ok(ControlFlow::Continue(()))
-            }
-            Err(error) if text.is_empty() => Err(error),
+        let start = text.len();
+        text.push(if start == 0 { b'[' } else { b',' });
+        let max_bytes = if start == 0 { layout.max_record_bytes } else { layout.max_bytes };
+        match write_record(stored, partition, layout.format, Bounded { text: &mut text, max_bytes }) {
+            Ok(()) => Ok(ControlFlow::Continue(())),
+            Err(error) if start == 0 => Err(error),
             // The next request begins with this record.
-            _ => {
+            Err(_) => {
+                text.truncate(start);
                 left_out = Some(stored.offset);
                 Ok(ControlFlow::Break(()))
             }
@@ -159,29 +223,17 @@ fn page(fetched: Fetched, partition: &TopicPartition, offset: i64, max_bytes: us
     text.shrink_to_fit();
     // No batch had an offset in the range.
     let next = if next == i64::MAX { offset } else { next };
-    Ok(Page { text, is_empty, next: left_out.unwrap_or(next) })
+    Ok(Page { lease: fetched.into_lease(text.len()), text, is_empty, next: left_out.unwrap_or(next) })
 }
 
-fn record(stored: &StoredRecord<'_>, partition: &TopicPartition, format: Format) -> Result<Vec<u8>> {
+fn write_record(stored: &StoredRecord<'_>, partition: &TopicPartition, format: Format, out: Bounded<'_>) -> Result<()> {
     let StoredRecord { offset, timestamp, record, .. } = stored;
     let refusal = |fault: &str| Code::NOT_ACCEPTABLE.because(format!("The record at offset {offset} {fault}."));
-
-    // An empty header takes two bytes, and many more as JSON.
-    let header_bytes = record.headers.iter().map(|header| header.key.len() + header.value.map_or(0, <[u8]>::len) + 64);
-    let bytes = [record.key, record.value].into_iter().flatten().map(<[u8]>::len).chain(header_bytes).sum::<usize>();
-    let too_large = || refusal("is too large for HTTP. Read it with a Kafka client");
-    if bytes > MAX_RECORD_BYTES {
-        return Err(too_large());
-    }
 
     let [key, value] = [("key", record.key), ("value", record.value)].map(|(name, bytes)| {
         let unfit =
             || refusal(&format!("has a {name} that does not fit this format. format=binary takes every record"));
         bytes.map(|bytes| field(bytes, format).ok_or_else(unfit)).transpose()
-    });
-    let headers = record.headers.iter().map(|header| HeaderJson {
-        key: String::from_utf8_lossy(header.key).into_owned(),
-        value: header.value.map(|bytes| BASE64.encode(bytes)),
     });
     let json = RecordJson {
         topic: &partition.topic,
@@ -190,21 +242,26 @@ fn record(stored: &StoredRecord<'_>, partition: &TopicPartition, format: Format)
         partition: partition.partition,
         offset: *offset,
         timestamp: *timestamp,
-        headers: headers.collect(),
+        headers: stored,
     };
-    serde_json::to_vec(&json).ok().filter(|text| text.len() <= MAX_RECORD_BYTES).ok_or_else(too_large)
+    serde_json::to_writer(out, &json).map_err(|_| refusal("is too large for HTTP. Read it with a Kafka client"))
 }
 
-fn field(bytes: &[u8], format: Format) -> Option<Box<RawValue>> {
+fn field(bytes: &[u8], format: Format) -> Option<FieldJson<'_>> {
     match format {
-        Format::Json => serde_json::from_slice(bytes).ok(),
-        Format::Text => to_raw_value(str::from_utf8(bytes).ok()?).ok(),
-        Format::Binary | Format::Schema(_) => to_raw_value(&BASE64.encode(bytes)).ok(),
+        Format::Json => serde_json::from_slice(bytes).ok().map(FieldJson::Json),
+        Format::Text => str::from_utf8(bytes).ok().map(FieldJson::Text),
+        Format::Binary | Format::Schema(_) => Some(FieldJson::Binary(bytes)),
     }
 }
 
 impl From<Unreadable> for RestError {
     fn from(error: Unreadable) -> Self {
-        Code::INTERNAL.because(error)
+        let code = match error.fault {
+            Fault::Damaged => Code::INTERNAL,
+            Fault::TooLarge => Code::NOT_ACCEPTABLE,
+            Fault::Busy => Code::UNAVAILABLE,
+        };
+        code.because(error)
     }
 }

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use milena_client::{Header, Record};
 
-/// What a record takes besides its bytes: here, in its batch, and in the response.
-const RECORD_OVERHEAD_BYTES: usize = 100;
-const HEADER_OVERHEAD_BYTES: usize = 64;
+/// What a record takes besides its bytes: here, in its batch, as a delivery and in the response.
+const RECORD_OVERHEAD_BYTES: usize = 200;
+const HEADER_OVERHEAD_BYTES: usize = 128;
 
 /// A part of [`Records::bytes`], or null.
 pub(crate) type Field = Option<Range<usize>>;
@@ -18,6 +18,14 @@ pub(crate) struct Entry {
     pub(crate) partition: Option<i32>,
     pub(crate) timestamp: Option<i64>,
     pub(crate) headers: Vec<(String, Field)>,
+}
+
+impl Entry {
+    /// The memory that its record takes besides [`Records::bytes`].
+    pub(crate) fn size(&self) -> usize {
+        let headers = self.headers.iter().map(|(name, _)| 2 * name.len() + HEADER_OVERHEAD_BYTES);
+        RECORD_OVERHEAD_BYTES + headers.sum::<usize>()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,11 +45,9 @@ impl Records {
         field.clone().map(|range| &self.bytes[range])
     }
 
-    /// The memory that they take until they are delivered.
+    /// The memory that they take until they are delivered, with their copy in the producer.
     pub(crate) fn size(&self) -> usize {
-        let headers = self.entries.iter().flat_map(|entry| &entry.headers);
-        let header_bytes: usize = headers.map(|(name, _)| name.len() + HEADER_OVERHEAD_BYTES).sum();
-        self.bytes.len() + header_bytes + self.entries.len() * RECORD_OVERHEAD_BYTES
+        self.bytes.capacity() + self.bytes.len() + self.entries.iter().map(Entry::size).sum::<usize>()
     }
 
     pub(crate) fn headers<'a>(&'a self, entry: &'a Entry) -> Vec<Header<'a>> {

@@ -6,6 +6,9 @@ use milena_http::{Method, Request};
 
 use crate::error::{Code, Result};
 
+/// A parsed parameter takes fifty times its shortest text.
+const MAX_PARAMETERS: usize = 256;
+
 /// A topic's name needs no escapes in a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route<'r> {
@@ -65,8 +68,12 @@ impl<'r> Route<'r> {
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    pub(crate) fn of(request: &Request) -> Self {
-        Self(form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()).into_owned().collect())
+    pub(crate) fn of(request: &Request) -> Result<Self> {
+        let pairs = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+        if pairs.count() > MAX_PARAMETERS {
+            return Err(Code::MALFORMED.because(format!("The URL has more than {MAX_PARAMETERS} parameters.")));
+        }
+        Ok(Self(pairs.into_owned().collect()))
     }
 
     pub(crate) fn all<'q>(&'q self, name: &'q str) -> impl Iterator<Item = &'q str> {

@@ -3,7 +3,7 @@
 use milena_schema::{Codec, Format, RegistryClient, RequestError, SchemaError, SchemaId, escape_subject};
 use serde_json::json;
 
-use crate::body::{Parsed, SchemaName};
+use crate::body::{Parsed, Reserve, SchemaName};
 use crate::error::{Code, RestError, Result};
 use crate::records::Records;
 
@@ -17,6 +17,7 @@ pub(crate) fn encode(
     format: Format,
     topic: &str,
     registry: &RegistryClient,
+    reserve: Reserve<'_>,
 ) -> Result<(Records, [Option<u32>; 2])> {
     let is_used =
         [records.entries.iter().any(|it| it.key.is_some()), records.entries.iter().any(|it| it.value.is_some())];
@@ -33,6 +34,7 @@ pub(crate) fn encode(
         *codec = name.as_ref().map(|name| load(registry, format, &format!("{topic}-{part}"), name)).transpose()?;
     }
 
+    let parsed_bytes = records.size();
     let mut encoded = Records::default();
     for (index, mut entry) in std::mem::take(&mut records.entries).into_iter().enumerate() {
         for (((part, _), codec), field) in PARTS.iter().zip(&codecs).zip([&mut entry.key, &mut entry.value]) {
@@ -51,6 +53,8 @@ pub(crate) fn encode(
                 Code::TOO_LARGE.because(format!("The encoded records are larger than {MAX_ENCODED_BYTES} bytes."))
             );
         }
+        // The copy for which the parser has reserved memory is never made.
+        reserve(parsed_bytes - records.bytes.len() + encoded.bytes.capacity() + encoded.bytes.len())?;
     }
     Ok((encoded, codecs.map(|codec| codec.map(|(id, _)| id))))
 }

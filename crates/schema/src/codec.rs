@@ -12,13 +12,14 @@ use crate::limits::MAX_VALUES;
 use crate::origin::lost_number;
 use crate::protobuf::Protobuf;
 use crate::source::Source;
-use crate::{Format, Frame, LogicalTypes, Origin, References, Result, SchemaError, SchemaId};
+use crate::{Format, Frame, LogicalTypes, Memory, Origin, References, Result, SchemaError, SchemaId};
 
 /// Converts the records of one schema. Cheap to clone.
 #[derive(Clone)]
 pub struct Codec {
     schema: Schema,
     fingerprint: u64,
+    memory: Memory,
     /// The id in the registry. Without an id or a GUID, only the payload is written.
     pub(crate) id: Option<SchemaId>,
     pub(crate) guid: Option<SchemaId>,
@@ -69,7 +70,15 @@ impl Codec {
     /// # Errors
     /// The schema is invalid.
     pub fn new(format: Format, text: &str, references: References) -> Result<Self> {
-        Self::compile(Source { format, text: text.to_owned(), references, path: None })
+        Self::within(&Memory::default(), format, text, references)
+    }
+
+    /// As [`new`](Self::new). Compiling, converting and checking take from `memory`, and may block for it.
+    ///
+    /// # Errors
+    /// The schema is invalid, or too large for the memory.
+    pub fn within(memory: &Memory, format: Format, text: &str, references: References) -> Result<Self> {
+        Self::compile(Source { format, text: text.to_owned(), references, path: None }, memory)
     }
 
     /// Compiles a [schema file](Format::detect). `message` names a Protobuf message type; the default is the first.
@@ -77,17 +86,19 @@ impl Codec {
     /// # Errors
     /// A file is missing or invalid, or has no such message type.
     pub fn from_file(path: &Path, message: Option<&str>) -> Result<Self> {
-        Self::compile(Source::from_file(path)?)?.select(message)
+        Self::compile(Source::from_file(path)?, &Memory::default())?.select(message)
     }
 
-    pub(crate) fn compile(source: Source) -> Result<Self> {
+    pub(crate) fn compile(source: Source, memory: &Memory) -> Result<Self> {
+        let _job = memory.job(2 * memory.schema_bytes(&source.text, &source.references)?);
+
         let fingerprint = source.fingerprint();
         let schema = match source.format {
             Format::Avro => Schema::Avro(Arc::new(Avro::compile(&source)?)),
             Format::Protobuf => Schema::Protobuf(Protobuf::compile(&source)?),
-            Format::Json => Schema::Json(Graph::compile(&source).map(Arc::new)),
+            Format::Json => Schema::Json(Graph::compile(&source).map(|graph| Arc::new(graph.within(memory)))),
         };
-        Ok(Self { schema, fingerprint, id: None, guid: None })
+        Ok(Self { schema, fingerprint, memory: memory.clone(), id: None, guid: None })
     }
 
     /// Selects a Protobuf message type.
@@ -154,11 +165,15 @@ impl Codec {
     /// # Errors
     /// The text is not JSON, or does not match the schema.
     pub fn encode_text(&self, json: &str) -> Result<Encoded<'_>> {
+        let _job = self.memory.json_job(json, usize::MAX)?;
         let value =
             if self.format() == Format::Json { parse(json) } else { Json::parse_unicode(json).map_err(of_record) }?;
         let mut payload = Vec::new();
         match &self.schema {
-            Schema::Avro(avro) => avro.encode(&value, json.len(), self.id().is_some(), &mut payload)?,
+            Schema::Avro(avro) => {
+                let encode = |max_bytes| avro.encode(&value, json.len(), max_bytes, self.id().is_some(), &mut payload);
+                self.memory.convert(json.len(), encode)?;
+            }
             Schema::Protobuf(message) => message.encode(&value, &mut payload)?,
             Schema::Json(graph) => {
                 graph.as_ref().map_err(Clone::clone)?.validate(&value, json.len())?;
@@ -250,8 +265,11 @@ impl Codec {
         logical_types: LogicalTypes,
     ) -> Result<Decoded> {
         let decoded = match schema {
-            Schema::Avro(avro) => avro.decode(bytes, id.is_some(), logical_types).map(|json| (json, false)),
-            Schema::Protobuf(message) => message.decode(bytes),
+            Schema::Avro(avro) => {
+                let decode = |max_bytes| avro.decode(bytes, max_bytes, id.is_some(), logical_types);
+                self.memory.convert(bytes.len(), decode).map(|json| (json, false))
+            }
+            Schema::Protobuf(message) => message.decode(bytes, &self.memory),
             Schema::Json(_) => text(bytes).and_then(compact).map(|json| (json, false)).map_err(of_record),
         };
         let (json, has_unknown_fields) = decoded.map_err(|error| self.undecodable(&error))?;
@@ -280,9 +298,12 @@ impl Codec {
         let max_values = max_message_bytes / 2;
         match self.open(frame)? {
             (Schema::Avro(avro), payload) => avro.check(payload),
-            (Schema::Protobuf(message), payload) => message.check(payload, max_values),
+            (Schema::Protobuf(message), payload) => message.check(payload, max_values, &self.memory),
             (Schema::Json(graph), payload) => {
-                let value = Json::parse_at_most(text(payload)?, max_values.max(MAX_VALUES)).map_err(of_record)?;
+                let text = text(payload)?;
+                let max_values = max_values.max(MAX_VALUES);
+                let _job = self.memory.json_job(text, max_values)?;
+                let value = Json::parse_at_most(text, max_values).map_err(of_record)?;
                 graph?.validate(&value, payload.len())
             }
         }

@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::fmt::{Arguments, Display};
 
 use crate::limits::MAX_MESSAGES;
-use crate::{Direction, abbreviate};
+use crate::{Direction, Memory, abbreviate};
 
 /// Pairs below this depth are compared later, from an empty stack.
 const MAX_RECURSION: usize = 128;
@@ -18,6 +18,8 @@ const MAX_RECURSION: usize = 128;
 const MAX_STEPS: usize = 8_000_000;
 /// This limits the table of results to 800,000 pairs.
 const STEPS_PER_PAIR: usize = 10;
+/// The most that a step adds to that table.
+const TABLE_BYTES_PER_STEP: usize = 4;
 const BYTES_PER_STEP: usize = 32;
 const STEPS_PER_POLL: usize = 16_000;
 
@@ -26,11 +28,13 @@ pub(crate) struct Interrupt<'s> {
     should_stop: &'s dyn Fn() -> bool,
     steps: Cell<usize>,
     has_stopped: Cell<bool>,
+    max_steps: usize,
 }
 
 impl<'s> Interrupt<'s> {
-    pub(crate) fn new(should_stop: &'s dyn Fn() -> bool) -> Self {
-        Self { should_stop, steps: Cell::new(0), has_stopped: Cell::new(false) }
+    pub(crate) fn new(should_stop: &'s dyn Fn() -> bool, memory: &Memory) -> Self {
+        let max_steps = MAX_STEPS.min(memory.max_schema_bytes() / TABLE_BYTES_PER_STEP);
+        Self { should_stop, steps: Cell::new(0), has_stopped: Cell::new(false), max_steps }
     }
 
     /// Counts work, and returns whether to go on.
@@ -206,7 +210,7 @@ impl Comparison<'_> {
     }
 
     fn is_exhausted(&self) -> bool {
-        self.steps > MAX_STEPS
+        self.steps > self.interrupt.max_steps
     }
 
     fn apply_rules(&mut self, pair: Pair, is_explaining: bool) -> Findings {

@@ -8,12 +8,13 @@ use crate::json::print::rewrite_numbers;
 use crate::json_value::{Comments, Json, escape_surrogates, parse_documents};
 use crate::limits::{MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
 use crate::protobuf::{Layout, ProtoSchema};
-use crate::{Checks, Direction, Format, Policy, References, Result, SchemaError, abbreviate};
+use crate::{Checks, Direction, Format, Memory, Policy, References, Result, SchemaError, abbreviate};
 
 /// A schema with its references. No method reads a file or the network, but one can compute for a second.
 pub struct ParsedSchema {
     text: String,
     model: Model,
+    memory: Memory,
 }
 
 enum Model {
@@ -75,23 +76,34 @@ impl ParsedSchema {
 
     fn new(format: Format, text: &str, references: &References, checks: Checks, layout: Layout) -> Result<Self> {
         check_size(text, references)?;
-        Ok(match format {
+        let (text, model) = match format {
             Format::Avro => {
                 let schema = AvroSchema::parse(text, references, checks)?;
-                Self { text: schema.print(Form::Stored)?, model: Model::Avro(schema) }
+                (schema.print(Form::Stored)?, Model::Avro(schema))
             }
             Format::Protobuf => {
                 let schema = ProtoSchema::parse(text, references, checks, layout)?;
-                Self { text: schema.text(), model: Model::Protobuf(Box::new(schema)) }
+                (schema.text(), Model::Protobuf(Box::new(schema)))
             }
             Format::Json => {
                 let mut documents = parse_documents(text, references, Comments::Rejected)?;
                 documents.iter_mut().try_for_each(rewrite_numbers)?;
                 let graph = Graph::new(&documents, references, checks)?;
                 let json = documents.remove(references.root());
-                Self { text: escape_surrogates(json.to_string()), model: Model::Json(json, Box::new(graph)) }
+                (escape_surrogates(json.to_string()), Model::Json(json, Box::new(graph)))
             }
-        })
+        };
+        Ok(Self { text, model, memory: Memory::default() })
+    }
+
+    /// Limits its comparisons and their patterns by `memory`.
+    #[must_use]
+    pub fn within(self, memory: &Memory) -> Self {
+        let model = match self.model {
+            Model::Json(json, graph) => Model::Json(json, Box::new(graph.within(memory))),
+            other => other,
+        };
+        Self { text: self.text, model, memory: memory.clone() }
     }
 
     /// The schema's language.
@@ -149,7 +161,7 @@ impl ParsedSchema {
 
     /// The reasons why this schema cannot follow `old`, each with its place in the schema. Empty if it can.
     pub fn incompatibilities(&self, old: &Self, direction: Direction, policy: Policy) -> Vec<String> {
-        self.compare(old, direction, policy, true, &Interrupt::new(&|| false))
+        self.compare(old, direction, policy, true, &Interrupt::new(&|| false, &self.memory))
     }
 
     /// As [`incompatibilities`](Self::incompatibilities), but `None` once `should_stop` returns true. That is called about
@@ -163,7 +175,7 @@ impl ParsedSchema {
         is_latest: bool,
         should_stop: &dyn Fn() -> bool,
     ) -> Option<Vec<String>> {
-        let interrupt = Interrupt::new(should_stop);
+        let interrupt = Interrupt::new(should_stop, &self.memory);
         let reasons = self.compare(old, direction, policy, is_latest, &interrupt);
         (!interrupt.has_stopped()).then_some(reasons)
     }

@@ -5,27 +5,26 @@ mod http;
 
 use std::time::Instant;
 
-use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use self::cache::{Cache, Entry};
+pub use self::cache::SchemaCache;
+use self::cache::{ClientId, Entry, Key};
 use self::http::Http;
 pub use self::http::{RequestError, STAMP_HEADER};
 use crate::reference::{SchemaReference, context_prefix};
 use crate::source::Source;
 use crate::version::{Definition, SubjectVersion};
 use crate::wire::parse_uuid;
-use crate::{Codec, Decoded, Format, Frame, LogicalTypes, References, Result, SchemaError, SchemaId};
+use crate::{Codec, Decoded, Format, Frame, LogicalTypes, Memory, References, Result, SchemaError, SchemaId};
 
-/// Maximum size of the text of the cached schemas.
-const MAX_SOURCE_BYTES: usize = 8 << 20;
 const ESCAPED_IN_SUBJECT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// A schema registry.
 pub struct RegistryClient {
     http: Http,
-    cache: Mutex<Cache>,
+    cache: SchemaCache,
+    id: ClientId,
 }
 
 /// Identifies a schema in a registry.
@@ -53,7 +52,17 @@ impl RegistryClient {
     /// # Errors
     /// A setting is invalid.
     pub fn from_properties<'p>(properties: impl IntoIterator<Item = (&'p str, &'p str)>) -> Result<Option<Self>> {
-        Ok(Http::new(&Vec::from_iter(properties))?.map(|http| Self { http, cache: Mutex::default() }))
+        Ok(Http::new(&Vec::from_iter(properties))?.map(|http| Self::new(http, &SchemaCache::new(Memory::default()))))
+    }
+
+    fn new(http: Http, cache: &SchemaCache) -> Self {
+        Self { http, cache: cache.clone(), id: cache.add_client() }
+    }
+
+    /// This client with its schemas in `cache`, and within that cache's memory.
+    #[must_use]
+    pub fn with_cache(self, cache: &SchemaCache) -> Self {
+        Self::new(self.http, cache)
     }
 
     /// Whether the registry takes the cluster's users: `basic.auth.credentials.source` is `SASL_INHERIT`.
@@ -61,18 +70,18 @@ impl RegistryClient {
         self.http.inherits_login
     }
 
-    /// A client of the same registry with these credentials in place of the configured ones, and with its own cache.
+    /// A client of the same registry with these credentials in place of the configured ones, and with its own cached schemas.
     #[must_use]
     pub fn with_login(&self, user: &str, password: &str) -> Self {
-        Self { http: self.http.with_login(user, password), cache: Mutex::default() }
+        Self::new(self.http.with_login(user, password), &self.cache)
     }
 
-    /// A client of the same registry that sends the [`STAMP_HEADER`], and has its own cache.
+    /// A client of the same registry that sends the [`STAMP_HEADER`], and has its own cached schemas.
     #[must_use]
     pub fn with_stamp(&self, stamp: &str) -> Self {
         let mut http = self.http.clone();
         http.stamp = Some(stamp.to_owned());
-        Self { http, cache: Mutex::default() }
+        Self::new(http, &self.cache)
     }
 
     /// A version's direct and indirect references.
@@ -125,7 +134,7 @@ impl RegistryClient {
         };
         let schema = self.load_version(subject, version)?;
         let id = number(&schema["id"]).ok_or_else(|| missing("id"))?;
-        compile(self.source(&schema, subject)?, &schema, SchemaId::Id(id))?.select(message)
+        compile(self.source(&schema, subject)?, &schema, SchemaId::Id(id), &self.cache.memory)?.select(message)
     }
 
     /// Loads a schema, or takes it from the cache. The registry uses `subject`, unless that is empty, to find the context
@@ -134,14 +143,16 @@ impl RegistryClient {
     /// # Errors
     /// The schema cannot be loaded.
     pub fn by_id(&self, id: SchemaId, subject: &str) -> Result<Codec> {
-        let key = (id, subject.to_owned());
-        if let Some(cached) = self.cache.lock().get(&key, Instant::now()) {
+        let key = Key { client: self.id, id, subject: subject.to_owned() };
+        if let Some(cached) = self.cache.get(&key, Instant::now()) {
             return cached;
         }
         let loaded = self.load_id(id, subject);
-        let bytes = loaded.as_ref().map_or(0, |(source, _)| source.bytes());
-        let codec = loaded.and_then(|(source, schema)| compile(source, &schema, id));
-        self.cache.lock().insert(key, Entry { codec: codec.clone(), bytes, loaded: Instant::now() });
+        let memory = &self.cache.memory;
+        let bytes =
+            loaded.as_ref().ok().and_then(|(it, _)| memory.schema_bytes(&it.text, &it.references).ok()).unwrap_or(0);
+        let codec = loaded.and_then(|(source, schema)| compile(source, &schema, id, memory));
+        self.cache.insert(key, Entry { codec: codec.clone(), bytes, loaded: Instant::now() });
         codec
     }
 
@@ -216,8 +227,8 @@ fn text_and_references(schema: &Value, requested: &str) -> Result<(String, Vec<S
     Ok((text, references))
 }
 
-fn compile(source: Source, response: &Value, id: SchemaId) -> Result<Codec> {
-    let mut codec = Codec::compile(source)?;
+fn compile(source: Source, response: &Value, id: SchemaId, memory: &Memory) -> Result<Codec> {
+    let mut codec = Codec::compile(source, memory)?;
     codec.guid = response["guid"].as_str().and_then(parse_uuid).map(SchemaId::Guid);
     match id {
         SchemaId::Id(_) => codec.id = Some(id),

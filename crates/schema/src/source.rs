@@ -26,10 +26,6 @@ impl Source {
     pub(crate) fn fingerprint(&self) -> u64 {
         twox_hash::XxHash3_64::oneshot_with_seed(self.references.fingerprint(), self.text.as_bytes())
     }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.text.len() + self.references.bytes()
-    }
 }
 
 pub(crate) fn read(path: &Path) -> Result<String> {

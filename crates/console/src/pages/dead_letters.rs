@@ -45,8 +45,7 @@ pub(crate) async fn preview(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
     let query = RecordQuery::new(cx)?;
     let Selection { spans, offline, .. } = select(cx, &topic, false).await?;
-    let (mut hits, rest) =
-        Scan { client: cx.client(), query, newest_first: false, limit: MAX_LETTERS }.run(spans).await?;
+    let (mut hits, rest) = Scan { cx, query, newest_first: false, limit: MAX_LETTERS }.run(spans).await?;
     hits.retain(|hit| hit.visibility != Visibility::Aborted);
     let next = (length(&rest) > 0).then(|| cx.link("at", cursor(&rest, false)));
     cx.page(&topic.name, &PreviewPage { cx, topic: &topic, hits, offline: offline.len(), next })

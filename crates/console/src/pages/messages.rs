@@ -70,7 +70,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let limit = if cx.params.has("after") { TAIL_ROWS } else { PAGE_ROWS };
     let offline = offline.len();
     let total = length(&spans);
-    let (hits, rest) = Scan { client: cx.client(), query, newest_first, limit }.run(spans).await?;
+    let (hits, rest) = Scan { cx, query, newest_first, limit }.run(spans).await?;
     let (remaining, next) = (length(&rest), cx.link("at", cursor(&rest, newest_first)));
     cx.page(
         &topic.name,
@@ -86,7 +86,7 @@ pub(crate) async fn export(cx: &Context) -> Result<Response> {
         return Err(PageError::invalid(format!("The export would be incomplete, because {at} is offline.")));
     }
     // The download outlasts the timeout of a page.
-    let body = export::start(cx.client(), Arc::clone(&cx.session), query, spans).await?;
+    let body = export::start(cx, query, spans).await?;
     download(&format!("{}.jsonl", topic.name), "application/jsonl", body)
 }
 

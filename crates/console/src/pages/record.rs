@@ -6,7 +6,7 @@ use askama::Template;
 use milena_client::Topic;
 use milena_client::admin::OffsetSpec;
 use milena_http::Response;
-use milena_operations::batches::{Fetched, StoredRecord, Unreadable, Visibility, fetch};
+use milena_operations::batches::{Fetched, StoredRecord, Unreadable, Visibility};
 use milena_records::{Batch, EndTransaction, layout};
 use milena_schema::Part;
 
@@ -17,7 +17,7 @@ use crate::figures::Figure;
 use crate::params::url;
 use crate::records::dead_letter::DeadLetter;
 use crate::records::decoder::bytes_of;
-use crate::records::fetch::{MAX_FETCH_BYTES, blocking};
+use crate::records::fetch::{MAX_FETCH_BYTES, blocking, reader};
 use crate::records::payload::{Detail, Format, Payload, hex};
 use crate::records::query::RecordQuery;
 use crate::records::scan::Scan;
@@ -81,7 +81,7 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let query = RecordQuery::new(cx)?;
     let at = online_partition(cx, &topic)?;
     let offset = cx.params.required_number("offset")?;
-    let fetched = fetch(cx.client(), &at, offset, MAX_FETCH_BYTES).await?;
+    let fetched = reader(cx.client(), cx.options.read_memory()).fetch(&at, offset, MAX_FETCH_BYTES).await?;
     if let Some(part) = [Part::Key, Part::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
         // Unlike the page, a download cannot show a wrong checksum.
         let raw = move |it: &StoredRecord<'_>| {
@@ -103,7 +103,7 @@ pub(crate) async fn previous(cx: &Context) -> Result<Response> {
     let at = online_partition(cx, &topic)?;
     let offset = cx.params.required_number("offset")?;
     let start = single(cx.admin().list_offsets(vec![(at.clone(), OffsetSpec::Earliest)]).await)?.offset.unwrap_or(0);
-    let scan = Scan { client: cx.client(), query, newest_first: true, limit: 1 };
+    let scan = Scan { cx, query, newest_first: true, limit: 1 };
     let (mut hits, mut spans) = (Vec::new(), vec![(at, start..offset)]);
     while hits.is_empty() && !spans[0].1.is_empty() {
         (hits, spans) = scan.run(spans).await?;
@@ -113,7 +113,7 @@ pub(crate) async fn previous(cx: &Context) -> Result<Response> {
 }
 
 /// Reads the first record from `offset` on. Compaction may have removed the one at the offset itself.
-fn first<T>(fetched: Fetched, offset: i64, read: impl Fn(&StoredRecord<'_>) -> T) -> Result<T> {
+fn first<T>(mut fetched: Fetched, offset: i64, read: impl Fn(&StoredRecord<'_>) -> T) -> Result<T> {
     let mut found = None;
     fetched.visit_unverified::<PageError>(offset..i64::MAX, &mut |stored| {
         found = Some(read(stored));

@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use milena_client::{Topic, TopicPartition};
-use milena_operations::batches::fetch;
+use milena_memory::Lease;
 
 use super::dead_letter::DeadLetter;
-use super::fetch::blocking;
+use super::fetch::{COPIES, blocking, copy_bytes, reader};
 use super::outgoing::Outgoing;
 use crate::context::Context;
 use crate::error::{PageError, Result};
@@ -20,6 +20,8 @@ pub(crate) struct Original {
     pub(crate) partition: Option<i32>,
     timestamp: i64,
     letter: Option<DeadLetter>,
+    /// For the record, and its copies on the way to a broker.
+    memory: Lease,
 }
 
 /// Parses `PARTITION:OFFSET`.
@@ -43,20 +45,26 @@ impl Original {
         if cx.client().topic(topic, false).await?.partition(partition).is_none() {
             return Err(missing);
         }
-        let fetched = fetch(cx.client(), &at, offset, 1).await?;
+        let memory = cx.options.read_memory().clone();
+        let mut fetched = reader(cx.client(), &memory).fetch(&at, offset, 1).await?;
         let read = move || {
             let mut found = None;
+            let mut bytes = 0;
             fetched.visit::<PageError>(offset..offset.saturating_add(1), &mut |stored| {
+                bytes = COPIES * copy_bytes(&stored.record);
                 found = Some(Self {
                     record: Outgoing::copy_of(stored)?,
                     topic: at.topic.to_string(),
                     partition: Some(partition),
                     timestamp: stored.timestamp,
                     letter: DeadLetter::of(stored.record.headers),
+                    memory: memory.empty(),
                 });
                 Ok(ControlFlow::Break(()))
             })?;
-            found.ok_or(missing)
+            let mut original = found.ok_or(missing)?;
+            original.memory = fetched.into_lease(bytes);
+            Ok(original)
         };
         blocking(read).await
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use milena_client::{Compression, Producer, Record, RecordMetadata};
-use milena_operations::batches::{MAX_DECOMPRESSED_BYTES, StoredRecord, Visibility};
+use milena_operations::batches::{StoredRecord, Visibility};
 use milena_schema::Part;
 
 use crate::context::Context;
@@ -85,7 +85,8 @@ impl Sender {
             return Ok(producer.clone());
         }
         let builder = cx.client().producer().linger(Duration::ZERO).auto_create_topics(false).compression(compression);
-        let producer = builder.set("max.request.size", &MAX_DECOMPRESSED_BYTES.to_string())?.build()?;
+        // The record is in memory already, and its topic limits its size.
+        let producer = builder.set("max.request.size", &i32::MAX.to_string())?.build()?;
         self.0.push((compression, producer.clone()));
         Ok(producer)
     }

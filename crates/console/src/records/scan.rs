@@ -9,21 +9,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use milena_client::{Client, TopicPartition};
-use milena_operations::batches::{StoredRecord, Visibility, fetch};
+use milena_client::TopicPartition;
+use milena_operations::batches::{StoredRecord, Visibility, reserve};
 use milena_schema::Part;
 use tokio::sync::Semaphore;
 
 use super::dead_letter::DeadLetter;
-use super::fetch::{MAX_FETCH_BYTES, blocking};
+use super::fetch::{MAX_FETCH_BYTES, blocking, reader};
 use super::payload::{Detail, Format, Payload};
 use super::query::RecordQuery;
+use crate::context::Context;
 use crate::error::{PageError, Result};
 
 /// How long a request goes on after it has read from every partition.
 const TIME_LIMIT: Duration = Duration::from_millis(500);
 /// The previews that one scan holds, unless it has more partitions.
 const MAX_BUFFERED_HITS: usize = 2000;
+/// About the size of a preview.
+const HIT_BYTES: usize = 2 << 10;
+/// The previews of a scan take one such part of the share, so that all scans together leave enough for a fetch.
+const HITS_DIVISOR: usize = 20;
 const MAX_CONCURRENT_FETCHES: usize = 8;
 /// A backward window with more bytes is abandoned for a smaller one. This happens after a gap left by compaction.
 const MAX_WINDOW_BYTES: usize = 8 << 20;
@@ -53,7 +58,7 @@ pub(crate) struct Hit {
 }
 
 pub(crate) struct Scan<'a> {
-    pub(crate) client: &'a Client,
+    pub(crate) cx: &'a Context,
     pub(crate) query: Arc<RecordQuery>,
     pub(crate) newest_first: bool,
     pub(crate) limit: usize,
@@ -86,7 +91,11 @@ impl Scan<'_> {
     /// Returns the hits, and the offsets that remain.
     pub(crate) async fn run(&self, spans: Spans) -> Result<(Vec<Hit>, Spans)> {
         let _permit = SCANS.acquire().await;
-        let capacity = (MAX_BUFFERED_HITS / spans.len().max(1)).clamp(1, self.limit);
+        let memory = self.cx.options.read_memory();
+        let max_hits = MAX_BUFFERED_HITS.min(memory.limit() / HITS_DIVISOR / HIT_BYTES);
+        let _hits = reserve(memory, max_hits * HIT_BYTES).await?;
+
+        let capacity = (max_hits / spans.len().max(1)).clamp(1, self.limit);
         let lane = |(partition, unread)| Lane {
             partition,
             unread,
@@ -166,8 +175,8 @@ impl Scan<'_> {
     /// Adds one fetch to a window.
     async fn read(&self, lane: &Lane, mut window: Window, capacity: usize) -> Result<Window> {
         let wanted = lane.window.saturating_mul(ASSUMED_RECORD_BYTES).max(window.bytes as i64);
-        let fetched =
-            fetch(self.client, &lane.partition, window.next, wanted.min(MAX_FETCH_BYTES.into()) as i32).await?;
+        let reader = reader(self.cx.client(), self.cx.options.read_memory());
+        let mut fetched = reader.fetch(&lane.partition, window.next, (wanted as usize).min(MAX_FETCH_BYTES)).await?;
         window.bytes += fetched.bytes.len();
         let (query, newest_first) = (Arc::clone(&self.query), self.newest_first);
         let (partition, range) = (lane.partition.partition, window.next..lane.unread.end);

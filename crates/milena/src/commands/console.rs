@@ -16,10 +16,12 @@ use milena_cli::profiles;
 use milena_cli::signal::{Signal, Signals};
 use milena_console::{Connect, Console, OidcProvider, Options, PathPrefix};
 use milena_http::Server;
-use milena_schema::{Codec, RegistryClient};
+use milena_memory::{Budget, Use};
+use milena_schema::{Codec, Memory, RegistryClient, SchemaCache};
 use tempfile::NamedTempFile;
 
 use super::oidc::{self, OidcArguments};
+use crate::host::cgroup;
 
 /// Tried in a login when the client configs name no mechanism.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
@@ -62,18 +64,39 @@ pub struct Arguments {
     oidc: OidcArguments,
 }
 
+/// The memory that the console's clusters share.
+#[derive(Clone)]
+struct Resources {
+    budget: Budget,
+    schemas: SchemaCache,
+}
+
+impl Resources {
+    fn of_process() -> Self {
+        let budget = Budget::new(cgroup::memory_limit(std::process::id()));
+        Self { schemas: SchemaCache::new(Memory::new(budget.share(Use::Schemas))), budget }
+    }
+
+    fn adopt(&self, registry: Option<RegistryClient>) -> Option<Arc<RegistryClient>> {
+        Some(registry?.with_cache(&self.schemas).into())
+    }
+}
+
 /// Serves until Ctrl-C or SIGTERM.
 ///
 /// # Errors
 /// An argument is invalid, the cluster is unreachable, or the address is in use.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let has_profiles = arguments.all_profiles || !arguments.profiles.is_empty();
-    let (console, exposures) = if has_profiles { for_profiles(arguments)? } else { for_one_cluster(arguments)? };
+    let resources = &Resources::of_process();
+    let (console, exposures) =
+        if has_profiles { for_profiles(arguments, resources)? } else { for_one_cluster(arguments, resources)? };
     let context = || format!("cannot listen on {}; choose another address with --listen", arguments.listen);
     let listener = TcpListener::bind(&arguments.listen).with_context(context)?;
     let mut signals = Signals::listen(&[Signal::Interrupt, Signal::Terminate])?;
     let served = console.clone();
-    let server = Server::start(listener, Default::default(), Arc::new(move |request| served.handle(request)))?;
+    let limits = milena_http::Options { memory: resources.budget.share(Use::HttpBodies).clone(), ..Default::default() };
+    let server = Server::start(listener, limits, Arc::new(move |request| served.handle(request)))?;
 
     let url = format!("http://{}{}", server.address(), arguments.path_prefix.as_str());
     let token_url = console.token_url(&url);
@@ -105,16 +128,17 @@ fn announce(url: &str, token_url: Option<&str>) -> Result<Option<NamedTempFile>>
 }
 
 /// The console, and the warnings that apply if it has no token and other machines can reach it.
-fn for_one_cluster(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
+fn for_one_cluster(arguments: &Arguments, resources: &Resources) -> Result<(Console, BTreeSet<String>)> {
     let connection = arguments.connection.connection(Properties::new())?;
-    let options = connected(options(arguments, &connection, arguments.oidc.provider()?)?, &connection)?;
+    let options =
+        connected(options(arguments, &connection, arguments.oidc.provider()?, resources)?, &connection, resources)?;
     let exposures = BTreeSet::from([exposure(&options, "the cluster")]);
     let needs_token = needs_token(arguments, &options, &connection);
     Ok((Console::new(options, arguments.path_prefix.clone(), needs_token), exposures))
 }
 
 /// As [`for_one_cluster`], but connects to a cluster only when a visitor opens it, so that one that is down delays no other.
-fn for_profiles(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
+fn for_profiles(arguments: &Arguments, resources: &Resources) -> Result<(Console, BTreeSet<String>)> {
     let names = if arguments.all_profiles { profiles::names()? } else { arguments.profiles.clone() };
     let provider = arguments.oidc.provider()?;
     let mut clusters = Vec::new();
@@ -122,11 +146,14 @@ fn for_profiles(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
     let mut any_needs_token = false;
     for name in BTreeSet::from_iter(names.iter().map(|name| name.trim())) {
         let connection = arguments.connection.profile_connection(name);
-        match connection.and_then(|connection| Ok((options(arguments, &connection, provider.clone())?, connection))) {
+        match connection
+            .and_then(|connection| Ok((options(arguments, &connection, provider.clone(), resources)?, connection)))
+        {
             Ok((options, connection)) => {
                 exposures.insert(exposure(&options, name));
                 any_needs_token |= needs_token(arguments, &options, &connection);
-                let connect: Connect = Arc::new(move || connected(options.clone(), &connection));
+                let resources = resources.clone();
+                let connect: Connect = Arc::new(move || connected(options.clone(), &connection, &resources));
                 clusters.push((name.to_owned(), connect));
             }
             Err(error) if arguments.all_profiles => warn(&format!("continuing without {name}: {error:#}")),
@@ -140,11 +167,15 @@ fn for_profiles(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
 }
 
 /// Adds the registry that the cluster serves, unless visitors log in.
-fn connected(mut options: Options, connection: &Connection) -> Result<Options, milena_client::Error> {
+fn connected(
+    mut options: Options,
+    connection: &Connection,
+    resources: &Resources,
+) -> Result<Options, milena_client::Error> {
     if options.login.is_empty() {
         // Reports a wrong address or wrong credentials at once, and not after a page's retries.
         connect::run_client(connection, async |_| Ok::<_, milena_client::Error>(()))?;
-        options.registry = options.registry.or_else(|| milena_cli::registry::client(connection).ok().map(Arc::new));
+        options.registry = options.registry.or_else(|| resources.adopt(milena_cli::registry::client(connection).ok()));
     }
     Ok(options)
 }
@@ -168,13 +199,19 @@ fn hosts(arguments: &Arguments) -> Vec<String> {
     arguments.allowed_host.iter().cloned().chain(own).collect()
 }
 
-fn options(arguments: &Arguments, connection: &Connection, provider: Option<Arc<OidcProvider>>) -> Result<Options> {
+fn options(
+    arguments: &Arguments,
+    connection: &Connection,
+    provider: Option<Arc<OidcProvider>>,
+    resources: &Resources,
+) -> Result<Options> {
     let mut options = Options::new(connection.builder());
     options.login = login_mechanisms(arguments, connection, provider.is_some())?;
     options.oidc = provider;
     options.read_only = arguments.read_only;
     options.hosts = hosts(arguments);
-    options.registry = RegistryClient::from_properties(connection.properties())?.map(Arc::new);
+    options.registry = resources.adopt(RegistryClient::from_properties(connection.properties())?);
+    options.memory = resources.budget.clone();
     for text in &arguments.value_schema {
         let (topic, file) = text.split_once('=').ok_or_else(|| usage!("--value-schema {text}: expected TOPIC=FILE"))?;
         let (file, message) = file.rsplit_once('#').map_or((file, None), |(file, message)| (file, Some(message)));

@@ -7,6 +7,7 @@ use anyhow::Result;
 use milena_audit::Via;
 use milena_config::BrokerConfig;
 use milena_http::{Handler, Method, Options, Request, Response, ResponseFuture, Server, StatusCode, header};
+use milena_memory::{Budget, Use};
 use milena_node::{Node, RegistryAccess};
 use serde_json::json;
 
@@ -33,7 +34,7 @@ impl RegistryService {
     ///
     /// # Errors
     /// The port is taken, or the listener cannot be secured as the node is.
-    pub fn open(address: Address<'_>, nodes: &[&BrokerConfig]) -> Result<Self> {
+    pub fn open(address: Address<'_>, nodes: &[&BrokerConfig], memory: &Budget) -> Result<Self> {
         let access = RegistryAccess::new(nodes[0], address.is_tls)?;
         let audit = TlsAudit::default();
         let options = Options {
@@ -41,7 +42,8 @@ impl RegistryService {
             on_tls_failure: Some(audit.hook(Via::Registry)),
             // The logs, Kafka's clients and the probes need the other descriptors.
             max_connections: MAX_CONNECTIONS.min(milena_io::open_files_limit() / 8),
-            error_response: Arc::new(limit_error),
+            memory: memory.share(Use::HttpBodies).clone(),
+            error_response: Arc::new(|status| error(status, &Options::explain(status))),
             ..Options::default()
         };
         let slot = Arc::new(OnceLock::new());
@@ -98,13 +100,6 @@ fn route(request: Request, hosts: Option<&[String]>, handler: Option<&Handler>) 
         error(StatusCode::SERVICE_UNAVAILABLE, "The node is starting.")
     };
     Box::pin(std::future::ready(response))
-}
-
-fn limit_error(status: StatusCode) -> Response {
-    if status == StatusCode::PAYLOAD_TOO_LARGE {
-        return error(status, &format!("The request is larger than {} bytes.", Options::default().max_body_bytes));
-    }
-    error(status, status.canonical_reason().unwrap_or_default())
 }
 
 fn error(status: StatusCode, message: &str) -> Response {

@@ -1,6 +1,7 @@
 //! The schema registry of a node in a test.
 
 use milena_config::BrokerConfig;
+use milena_memory::Budget;
 use milena_node::Node;
 
 use super::Options;
@@ -45,7 +46,7 @@ impl Registry {
 
     pub(super) fn open(&mut self, config: &BrokerConfig, node: &Node) {
         if let Some(address) = address(config).filter(|_| self.service.is_none()) {
-            let service = RegistryService::open(address, &[config]);
+            let service = RegistryService::open(address, &[config], &Budget::new(config.memory_scale()));
             let service = service.unwrap_or_else(|error| panic!("the schema registry does not start: {error:#}"));
             self.service.insert(service).mount(node);
         }

@@ -178,6 +178,15 @@ fn a_read_has_only_committed_records_and_waits_for_new_ones() {
 }
 
 #[test]
+fn a_batch_above_the_usual_size_is_read_with_more_memory() {
+    let (_server, rest) = start(milena().set("message.max.bytes", "3000000"));
+    let value = "x".repeat(2_500_000);
+    assert_eq!(rest.post("/topics/t/raw", "", &value).status, 200);
+
+    assert!(rest.get("/topics/t/partitions/0/records?format=text").column("value") == json!([value]));
+}
+
+#[test]
 fn a_wrong_request_gets_its_code_and_writes_nothing() {
     let (server, rest) = start(milena().set("auto.create.topics.enable", "false"));
     run(&server, "topic create t");

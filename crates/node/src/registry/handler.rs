@@ -46,6 +46,7 @@ impl Service {
         let rights = Arc::new(AclRights(self.policies.caller(&principal, peer.ip())));
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         let content_type = request.headers().get(header::CONTENT_TYPE).map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let _memory = self.store.admit(request.body()).await?;
         let parsed = Request::parse(request.method().as_str(), target, content_type.as_deref(), request.body())?;
         let Some(actor) = actor else { return Ok(respond(&self.store, parsed, rights).await) };
         let actor = actor.with_principal(Some(principal.to_string()));

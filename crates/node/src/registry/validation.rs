@@ -4,23 +4,24 @@ use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
 use milena_broker::{PayloadCheck, SchemaId, SchemaLookup, SchemaStatus};
+use milena_memory::{Lease, Use};
 use milena_registry::{Cache, Guid, Schema, State, Store};
 use milena_replica::settings::{SchemaRule, SubjectName};
-use milena_schema::{Codec, Frame, ParsedSchema, SchemaError};
+use milena_runtime::Env;
+use milena_schema::{Codec, Frame, Memory, ParsedSchema, SchemaError};
 use parking_lot::Mutex;
 
-/// Limit on the estimated memory of the cache. Dense schemas reach it at about 20 MiB of text.
-const MAX_CACHED_BYTES: usize = 384 << 20;
-/// About the memory of a parsed JSON value, or of half a Protobuf declaration.
-const ELEMENT_BYTES: usize = 160;
-/// Counted for each schema besides its text.
-const ENTRY_BYTES: usize = 1 << 10;
+/// Counted for a schema that is too large to be parsed.
+const FAILURE_BYTES: usize = 1 << 10;
 /// How many messages of a Protobuf file a reactor tries as the subject.
 const MAX_INLINE_NAMES: usize = 32;
 
 pub(crate) struct Validation {
     store: Arc<Store>,
+    memory: Memory,
     cache: Mutex<Cache<Key, Arc<Parsed>>>,
+    /// Has the size of the cache. It is locked after that.
+    lease: Mutex<Lease>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +35,8 @@ struct Key {
 struct Parsed {
     /// Also keeps its address from being reused.
     schema: Arc<Schema>,
-    record_names: Vec<String>,
+    /// An error if the schema is too large for the memory.
+    record_names: Result<Vec<String>, SchemaError>,
     codec: Option<Result<Codec, SchemaError>>,
 }
 
@@ -53,8 +55,10 @@ impl SchemaLookup for Validation {
 }
 
 impl Validation {
-    pub(crate) fn new(store: &Arc<Store>) -> Arc<Self> {
-        Arc::new(Self { store: Arc::clone(store), cache: Mutex::new(Cache::new(MAX_CACHED_BYTES)) })
+    pub(crate) fn new(store: &Arc<Store>, env: &Env) -> Arc<Self> {
+        let memory = Memory::new(env.memory(Use::Schemas));
+        let cache = Cache::new(memory.max_schema_bytes()).into();
+        Arc::new(Self { store: Arc::clone(store), lease: memory.share().empty().into(), memory, cache })
     }
 
     fn decide(&self, rule: &SchemaRule, id: SchemaId, may_parse: bool) -> Option<SchemaStatus> {
@@ -72,8 +76,12 @@ impl Validation {
         drop(state);
         let parsed = self.parsed(schema, rule, may_parse)?;
         if let SubjectName::Prefixed(prefix) = &rule.subject {
+            let names = match &parsed.record_names {
+                Ok(names) => names,
+                Err(error) => return Some(SchemaStatus::Unregistered(format!("its record name is unknown: {error}"))),
+            };
             let state = self.store.state()?;
-            let mut names = parsed.record_names.iter().take(if may_parse { usize::MAX } else { MAX_INLINE_NAMES });
+            let mut names = names.iter().take(if may_parse { usize::MAX } else { MAX_INLINE_NAMES });
             // Behind an alias, the id may name a schema of another context.
             let is_same = |other: &Arc<Schema>| other.guid() == parsed.schema.guid();
             if !names.any(|name| registered(&state, &format!("{prefix}{name}"), id).is_some_and(is_same)) {
@@ -93,12 +101,21 @@ impl Validation {
         }
         // If a reference is missing, the parser names it.
         let references = self.store.state()?.references_of(&schema).unwrap_or_default();
-        let bytes = ENTRY_BYTES + references.texts().chain([schema.text()]).map(estimate_memory).sum::<usize>();
-        let named = has_record_names.then(|| ParsedSchema::parse_stored(schema.format(), schema.text(), &references));
-        let record_names = named.and_then(Result::ok).map(|it| it.record_names()).unwrap_or_default();
-        let codec = rule.checks_payload.then(|| Codec::new(schema.format(), schema.text(), references));
+        let bytes = self.memory.schema_bytes(schema.text(), &references);
+        let record_names = bytes.clone().map(|bytes| {
+            let _job = self.memory.job(2 * bytes);
+            let named =
+                has_record_names.then(|| ParsedSchema::parse_stored(schema.format(), schema.text(), &references));
+            named.and_then(Result::ok).map(|it| it.record_names()).unwrap_or_default()
+        });
+        let codec =
+            rule.checks_payload.then(|| Codec::within(&self.memory, schema.format(), schema.text(), references));
         let parsed = Arc::new(Parsed { schema, record_names, codec });
-        let _evicted = self.cache.lock().insert(key, Arc::clone(&parsed), bytes);
+
+        let mut cache = self.cache.lock();
+        let _evicted = cache.insert(key, Arc::clone(&parsed), bytes.unwrap_or(FAILURE_BYTES));
+        self.lease.lock().resize(cache.bytes());
+        drop(cache);
         Some(parsed)
     }
 }
@@ -121,12 +138,6 @@ fn unregistered(rule: &SchemaRule, id: SchemaId) -> SchemaStatus {
         SubjectName::Prefixed(prefix) => format!("{prefix}<record name>"),
     };
     SchemaStatus::Unregistered(format!("schema {schema} is not registered under the subject '{subject}'"))
-}
-
-/// Long descriptions take far less memory than as many bytes of declarations.
-fn estimate_memory(text: &str) -> usize {
-    2 * text.len()
-        + ELEMENT_BYTES * text.bytes().filter(|byte| matches!(byte, b'{' | b'[' | b',' | b'=' | b';')).count()
 }
 
 fn payload_check(parsed: Arc<Parsed>, max_message_bytes: usize) -> PayloadCheck {

@@ -10,6 +10,7 @@ use crate::subject::{DEFAULT_CONTEXT, WILDCARD, context_of, qualify, split_subje
 
 /// The most entries in a response of `/schemas`.
 const MAX_SCHEMAS: usize = 1000;
+/// A small memory limit lowers it.
 const MAX_SCHEMAS_MIB: usize = 32;
 /// With `format`, this many schemas are printed before the list is built again.
 const MAX_PENDING_TEXTS: usize = 16;
@@ -70,14 +71,15 @@ impl<'a> Call<'a> {
         let page = entries.into_iter().skip(self.request.count("offset")?.unwrap_or(0)).take(limit);
         let mut items = Vec::new();
         let mut bytes = 0;
+        let max_mib = MAX_SCHEMAS_MIB.min(self.work.borrow().memory.max_schema_bytes() >> 20);
         for entry in page {
             let item = match self.render(entry) {
                 Err(_) if (1..MAX_PENDING_TEXTS).contains(&self.work.borrow().pending()) => continue,
                 item => item?,
             };
             bytes += item.len();
-            if bytes > MAX_SCHEMAS_MIB << 20 {
-                let message = format!("The response exceeds {MAX_SCHEMAS_MIB} MiB. Use limit={}.", items.len());
+            if bytes > max_mib << 20 && !items.is_empty() {
+                let message = format!("The response exceeds {max_mib} MiB. Use limit={}.", items.len());
                 return Err(Code::TooLarge.error(message));
             }
             items.push(item);

@@ -11,6 +11,7 @@ use milena_types::BrokerId;
 use serde_json::{Value, json};
 
 use super::error::StoreError;
+use super::limits::Limits;
 use crate::record::Record;
 
 /// Ends each write. It also keeps compaction from removing the last batch, which has the sequence.
@@ -19,8 +20,6 @@ const CLAIM_KEY: &[u8] = br#"{"keytype":"NOOP","subject":"milena.claim","magic":
 /// A larger batch is compressed, so that the tombstones of a subject with many versions fit into one.
 const MAX_UNCOMPRESSED_BYTES: usize = 512 << 10;
 const GZIP_LEVEL: i32 = 6;
-/// Limit on the size of a batch's records before compression.
-pub(super) const MAX_RECORDS_BYTES: usize = 64 << 20;
 
 /// The producer epoch and the base sequence of a write.
 #[derive(Debug, Clone, Copy, Default)]
@@ -65,6 +64,7 @@ pub(super) fn build(
     marker: Marker,
     sequence: Option<Sequence>,
     now_ms: i64,
+    limits: &Limits,
 ) -> Result<Vec<u8>, StoreError> {
     assert!(records.is_empty() || sequence.is_some(), "a change of the registry must depend on the last write");
     let mut builder = BatchBuilder::new();
@@ -79,7 +79,7 @@ pub(super) fn build(
         Marker::Claim { node, duration } => (CLAIM_KEY, json!({ "node": node.0, "ms": duration.as_millis() as u64 })),
     };
     builder.push(now_ms, Some(key), Some(value.to_string().as_bytes()), &[]);
-    if builder.uncompressed_size() > MAX_RECORDS_BYTES {
+    if builder.uncompressed_size() > limits.records_bytes() {
         return Err(StoreError::TooLarge);
     }
     if builder.uncompressed_size() > MAX_UNCOMPRESSED_BYTES {

@@ -23,6 +23,16 @@ pub enum StoreError {
     /// The records exceed the topic's limit.
     #[error("The schema is larger than max.message.bytes of _schemas")]
     TooLarge,
+    /// The state has reached so many MiB.
+    #[error(
+        "The registry has the {0} MiB that the node's memory limit allows: delete schemas permanently, or raise the limit"
+    )]
+    Full(usize),
+    /// A write could give a skipped schema's id to another.
+    #[error(
+        "This node's registry is read-only, because it has skipped records of _schemas: raise the node's memory limit"
+    )]
+    Incomplete,
     /// Records in different partitions have no order.
     #[error("_schemas has several partitions; the registry needs a topic with one")]
     SeveralPartitions,
@@ -41,8 +51,8 @@ impl StoreError {
     /// The `error_code` of the HTTP response.
     pub fn code(&self) -> u32 {
         match self {
-            Self::ConfluentRunning(_) | Self::Mirrored | Self::Frozen => 42205,
-            Self::TooLarge => 42209,
+            Self::ConfluentRunning(_) | Self::Mirrored | Self::Frozen | Self::Incomplete => 42205,
+            Self::TooLarge | Self::Full(_) => 42209,
             Self::SeveralPartitions | Self::ForeignTopic | Self::Rejected(_) | Self::Aborted => 50001,
             Self::WriteTimeout(_) => 50002,
             Self::Unavailable(_) => 50004,

@@ -107,7 +107,10 @@ impl Follower<'_> {
             let replay = Arc::clone(&self.replay);
             let own_id = self.shared.node_id;
             let now = self.shared.env.monotonic();
-            if self.shared.pool().call(move || Replay::extend(&replay, &bytes, own_id, now)).await != Some(true) {
+            let limits = self.shared.limits.clone();
+            if self.shared.pool().call(move || Replay::extend(&replay, &bytes, own_id, now, &limits)).await
+                != Some(true)
+            {
                 return Err(OUT_OF_RANGE.into());
             }
             if self.position().offset >= end.offset {

@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, SetOnce};
 
 use super::error::StoreError;
+use super::limits::Limits;
 use super::replay::Replay;
 use crate::topic::SchemasTopic;
 
@@ -21,6 +22,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(200);
 pub(super) struct Shared {
     pub env: Env,
     pub node_id: BrokerId,
+    pub limits: Limits,
     pub topic: SetOnce<SchemasTopic>,
     pool: OnceLock<ThreadPool>,
     pub replay: Arc<RwLock<Replay>>,
@@ -54,6 +56,7 @@ impl Shared {
         Self {
             env: env.clone(),
             node_id,
+            limits: Limits::new(env),
             topic: SetOnce::new(),
             pool: OnceLock::new(),
             replay: Arc::default(),
@@ -142,7 +145,7 @@ impl Collector for Shared {
         };
         let replay = self.replay.read();
         out.gauge("milena_registry_up", "1 if the schema registry has loaded _schemas and can read it.")
-            .value(u8::from(replay.is_loaded && !is_failing));
+            .value(u8::from(replay.is_loaded && !replay.is_incomplete && !is_failing));
         out.gauge("milena_registry_offset", "The next offset of _schemas to replay.").value(replay.position.offset);
         out.gauge("milena_registry_subjects", "Subjects, including soft-deleted ones.")
             .value(replay.state.subject_count());

@@ -127,7 +127,7 @@ impl Writer {
             conflicts += 1;
             if conflicts % CONFLICTS_TO_CLAIM == 0 {
                 let claim = Marker::Claim { node: shared.node_id, duration: started.elapsed() * 2 + CLAIM_MARGIN };
-                self.append(topic, &batch::build(&[], claim, None, shared.env.now_ms())?).await?;
+                self.append(topic, &batch::build(&[], claim, None, shared.env.now_ms(), &shared.limits)?).await?;
             }
         }
     }
@@ -153,10 +153,14 @@ impl Writer {
             if records.is_empty() {
                 return Ok(None);
             }
+            if replay.is_incomplete {
+                return Err(StoreError::Incomplete);
+            }
+
             let nonce = shared.env.rng().next_u64();
             let sequence = replay.sequence.unwrap_or_default();
             let marker = Marker::Write { node: shared.node_id, nonce };
-            let batch = batch::build(&records, marker, Some(sequence), shared.env.now_ms())?;
+            let batch = batch::build(&records, marker, Some(sequence), shared.env.now_ms(), &shared.limits)?;
             Ok(Some(Decision { batch, nonce, revision: replay.revision, sequence }))
         };
         self.shared.pool().call(job).await.ok_or(StoreError::Aborted)?
@@ -220,7 +224,13 @@ impl Writer {
     /// Starts the sequences again in a new producer epoch. That append has no condition, so it carries no decision.
     async fn fence(&self, topic: &SchemasTopic, epoch: i16) -> Result<bool, StoreError> {
         let marker = Marker::Write { node: NO_NODE, nonce: 0 };
-        let batch = batch::build(&[], marker, Some(Sequence { epoch, base: 0 }), self.shared.env.now_ms())?;
+        let batch = batch::build(
+            &[],
+            marker,
+            Some(Sequence { epoch, base: 0 }),
+            self.shared.env.now_ms(),
+            &self.shared.limits,
+        )?;
         self.append(topic, &batch).await
     }
 

@@ -25,6 +25,7 @@ fn a_schema_or_config_must_fit_a_record() {
         let body = json!({"schema": json!({"type": "int", "padding": padding}).to_string()});
         run(&format!("POST /subjects/s/versions {body} => {outcome}"));
     }
+    run(&format!("GET /subjects?{} => !400 parameters", "a&".repeat(257)));
     run(&format!("PUT /config {} => !42209", json!({"compatibilityGroup": "x".repeat(1 << 20)})));
     run(&format!("POST /subjects/{}/versions {{$INT}} => !42208", "s".repeat(4097)));
     run(&format!("POST /subjects/s/versions {} => !400", "[".repeat(10_000)));

@@ -7,7 +7,7 @@ use super::model::{Field, Kind, TypeId};
 use super::{Avro, read_long, write_bytes, write_long};
 use crate::json_value::{Json, Object};
 use crate::limits::MAX_NESTING;
-use crate::{Result, SchemaError, max_converted_bytes};
+use crate::{Result, SchemaError};
 
 /// Bounds the work for one record, which nested unions and defaults can make exponential.
 const MAX_STEPS: usize = 2_000_000;
@@ -18,13 +18,20 @@ const MAX_LISTED: usize = 30;
 
 impl Avro {
     /// `bytes` is the size of the value's text. `is_framed` is whether the record has a schema id.
-    pub(crate) fn encode(&self, value: &Json, bytes: usize, is_framed: bool, record: &mut Vec<u8>) -> Result<()> {
+    pub(crate) fn encode(
+        &self,
+        value: &Json,
+        bytes: usize,
+        max_bytes: usize,
+        is_framed: bool,
+        record: &mut Vec<u8>,
+    ) -> Result<()> {
         let mut writer = Writer {
             avro: self,
             out: Vec::new(),
             path: Vec::new(),
             steps_left: MAX_STEPS + STEPS_PER_BYTE * bytes,
-            max_bytes: max_converted_bytes(bytes),
+            max_bytes,
             in_default: false,
         };
         writer.value(value, self.schema.root)?;

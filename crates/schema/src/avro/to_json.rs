@@ -6,34 +6,33 @@ use super::logical::{Logical, MAX_DIGITS};
 use super::model::{Kind, TypeId};
 use super::{Avro, read_bytes, read_long};
 use crate::limits::MAX_NESTING;
-use crate::{LogicalTypes, Result, SchemaError, max_converted_bytes};
+use crate::{LogicalTypes, Result, SchemaError};
 
 /// Maximum number of values, beside four for each byte. Nulls and empty records take no bytes.
 const MAX_EMPTY_VALUES: usize = 100_000;
 
 impl Avro {
     /// `is_framed` is whether the record has a schema id.
-    pub(crate) fn decode(&self, bytes: &[u8], is_framed: bool, logical_types: LogicalTypes) -> Result<String> {
-        let json = self.read(bytes, is_framed, Some(logical_types))?;
+    pub(crate) fn decode(
+        &self,
+        bytes: &[u8],
+        max_bytes: usize,
+        is_framed: bool,
+        logical_types: LogicalTypes,
+    ) -> Result<String> {
+        let json = self.read(bytes, max_bytes, is_framed, Some(logical_types))?;
         Ok(String::from_utf8(json).expect("JSON is UTF-8"))
     }
 
     /// Checks the payload of a record with a schema id, without allocating.
     pub(crate) fn check(&self, bytes: &[u8]) -> Result<()> {
-        self.read(bytes, true, None).map(drop)
+        self.read(bytes, usize::MAX, true, None).map(drop)
     }
 
-    fn read(&self, bytes: &[u8], is_framed: bool, style: Option<LogicalTypes>) -> Result<Vec<u8>> {
+    fn read(&self, bytes: &[u8], max_bytes: usize, is_framed: bool, style: Option<LogicalTypes>) -> Result<Vec<u8>> {
         let values_left = MAX_EMPTY_VALUES + 4 * bytes.len();
-        let mut reader = Reader {
-            avro: self,
-            rest: bytes,
-            style,
-            json: Vec::new(),
-            max_bytes: max_converted_bytes(bytes.len()),
-            values_left,
-            field: None,
-        };
+        let mut reader =
+            Reader { avro: self, rest: bytes, style, json: Vec::new(), max_bytes, values_left, field: None };
         if is_framed && self.is_bytes() {
             return reader.write_bytes(bytes, self.schema.root).map(|()| reader.json);
         }

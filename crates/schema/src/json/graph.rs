@@ -7,8 +7,8 @@ use indexmap::IndexMap;
 
 use super::number::Decimal;
 use super::pattern::Patterns;
-use crate::SchemaError;
 use crate::json_value::{Json, Object};
+use crate::{Memory, SchemaError};
 
 /// The subschemas that the root can reach. They may form cycles.
 #[derive(Default)]
@@ -22,6 +22,13 @@ pub(crate) struct Graph {
     pub(super) dynamic_anchors: Vec<HashMap<String, NodeId>>,
     /// Whether a node has `unevaluatedProperties` or `unevaluatedItems`.
     pub(super) has_unevaluated: bool,
+}
+
+impl Graph {
+    /// Has its patterns compiled in `memory`.
+    pub(crate) fn within(self, memory: &Memory) -> Self {
+        Self { patterns: Patterns::new(memory), ..self }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

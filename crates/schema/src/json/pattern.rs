@@ -4,17 +4,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use fancy_regex::{Expr, Regex, RegexBuilder};
+use milena_memory::Lease;
 use milena_pattern::{PatternError, translate_pattern};
 use parking_lot::Mutex;
 
-use crate::{Result, SchemaError};
+use crate::{Memory, Result, SchemaError};
 
 const MAX_PATTERN_BYTES: usize = 16 << 10;
-/// Ordinary patterns compile within the first of these sizes. The last is the limit.
+/// Ordinary patterns compile within the first of these sizes. The last is the limit, unless the memory is smaller.
 const COMPILED_BYTES: [usize; 3] = [32 << 10, 1 << 20, 10 << 20];
 /// Each such number of counts and Unicode classes in a pattern gets an equal share of the limit.
 const PARTS_PER_SHARE: usize = 8;
-/// Maximum sum of those sizes for one schema.
+/// Maximum sum of those sizes for one schema. The memory for schemas limits their sum over all.
 const MAX_CACHED_BYTES: usize = 32 << 20;
 /// Maximum product of that size and the length of a text. A match cannot be interrupted.
 const MAX_WORK: u64 = 1 << 37;
@@ -25,13 +26,16 @@ const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// Compiles patterns when they are first used.
 #[derive(Default)]
-pub(super) struct Patterns(Mutex<Cache>);
+pub(super) struct Patterns {
+    cache: Mutex<Cache>,
+    memory: Memory,
+}
 
 #[derive(Default)]
 struct Cache {
     /// For texts without line breaks, where `$` needs no look-ahead, and for the others.
     compiled: [HashMap<String, Result<Arc<Compiled>>>; 2],
-    bytes: usize,
+    lease: Option<Lease>,
 }
 
 struct Compiled {
@@ -41,9 +45,13 @@ struct Compiled {
 }
 
 impl Patterns {
+    pub(super) fn new(memory: &Memory) -> Self {
+        Self { cache: Mutex::default(), memory: memory.clone() }
+    }
+
     /// Whether the pattern matches a part of the text. Fails if it cannot be compiled, or backtracks too much.
     pub(super) fn is_match(&self, pattern: &str, text: &str) -> Result<bool> {
-        let compiled = self.0.lock().get(pattern, text.contains(LINE_BREAKS))?;
+        let compiled = self.cache.lock().get(pattern, text.contains(LINE_BREAKS), &self.memory)?;
         if text.len() as u64 > compiled.max_text_bytes {
             let limit = compiled.max_text_bytes;
             return Err(SchemaError::Record(format!(
@@ -58,24 +66,31 @@ impl Patterns {
 }
 
 impl Cache {
-    fn get(&mut self, pattern: &str, has_line_breaks: bool) -> Result<Arc<Compiled>> {
+    fn get(&mut self, pattern: &str, has_line_breaks: bool, memory: &Memory) -> Result<Arc<Compiled>> {
         let variant = usize::from(has_line_breaks);
         if let Some(regex) = self.compiled[variant].get(pattern) {
             return regex.clone();
         }
-        if self.bytes > MAX_CACHED_BYTES {
+
+        let regex = compile(pattern, has_line_breaks, memory.max_schema_bytes()).map(Arc::new);
+        let bytes = regex.as_ref().map_or(COMPILED_BYTES[0], |compiled| compiled.bytes);
+        let has_space = || memory.share().used() + bytes <= memory.share().limit() / 2;
+        if !has_space() || self.lease.as_ref().is_some_and(|own| own.bytes() > MAX_CACHED_BYTES) {
             *self = Self::default();
         }
-        let regex = compile(pattern, has_line_breaks).map(Arc::new);
-        self.bytes += regex.as_ref().map_or(COMPILED_BYTES[0], |compiled| compiled.bytes);
-        self.compiled[variant].insert(pattern.to_owned(), regex.clone());
+
+        if has_space() {
+            let lease = self.lease.get_or_insert_with(|| memory.share().empty());
+            lease.resize(lease.bytes() + bytes);
+            self.compiled[variant].insert(pattern.to_owned(), regex.clone());
+        }
         regex
     }
 }
 
-fn compile(pattern: &str, has_line_breaks: bool) -> Result<Compiled> {
+fn compile(pattern: &str, has_line_breaks: bool, max_bytes: usize) -> Result<Compiled> {
     let text = translate(pattern, has_line_breaks).map_err(|error| invalid(pattern, &error))?;
-    let [small, medium, large] = COMPILED_BYTES;
+    let [small, medium, large] = COMPILED_BYTES.map(|bytes| bytes.min(max_bytes));
     let rescans = RESCANNING.iter().any(|construct| pattern.contains(construct));
     // The engine limits each part, such as a look-ahead, on its own. Counts and Unicode classes make a part large.
     let large_parts: usize = ["{", r"\p", r"\P"].iter().map(|start| pattern.matches(start).count()).sum();

@@ -16,10 +16,12 @@ use super::model::{Definition, Field, GLOBAL, Kind, MessageId, Model, SymbolId};
 use super::{MAX_RECORD_DEPTH, invalid, too_deep, wire};
 use crate::json_value::Json;
 use crate::source::Source;
-use crate::{Checks, Result, SchemaError, abbreviate};
+use crate::{Checks, Memory, Result, SchemaError, abbreviate};
 
 /// A check allows this many values, however small `max.message.bytes` is.
 const MIN_VALUE_LIMIT: usize = 2 << 20;
+/// An occurrence in a list that grows.
+const VALUE_BYTES: usize = 64;
 
 /// One message type of a schema.
 #[derive(Clone)]
@@ -98,13 +100,19 @@ impl Protobuf {
     }
 
     /// Returns JSON, and whether the record has fields that the schema lacks.
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<(String, bool)> {
-        to_json::decode(&self.model, self.id, bytes)
+    pub(crate) fn decode(&self, bytes: &[u8], memory: &Memory) -> Result<(String, bool)> {
+        // A value has at least two bytes.
+        if bytes.len() / 2 > memory.max_job_bytes() / VALUE_BYTES {
+            self.check(bytes, usize::MAX, memory)?;
+        }
+        memory.convert(bytes.len(), |max_bytes| to_json::decode(&self.model, self.id, bytes, max_bytes))
     }
 
     /// Checks wire types, UTF-8 and required fields. As for a deserializer, the contents of an `Any` are only bytes.
-    pub(crate) fn check(&self, bytes: &[u8], max_values: usize) -> Result<()> {
-        self.check_message(self.id, &[bytes], 0, max_values.max(MIN_VALUE_LIMIT))
+    pub(crate) fn check(&self, bytes: &[u8], max_values: usize, memory: &Memory) -> Result<()> {
+        let max_values = max_values.max(MIN_VALUE_LIMIT).min(memory.max_job_bytes() / VALUE_BYTES);
+        let _job = memory.job(max_values.min(bytes.len() / 2) * VALUE_BYTES);
+        self.check_message(self.id, &[bytes], 0, max_values)
     }
 
     /// The values of the enclosing messages count against the limit too.

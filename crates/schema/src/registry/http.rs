@@ -132,7 +132,7 @@ impl RegistryClient {
     /// As [`with_login`](Self::with_login), with the value that the token has at each request.
     #[must_use]
     pub fn with_token(&self, token: BearerToken) -> Self {
-        Self { http: Http { token: Some(token), ..self.http.clone() }, cache: Default::default() }
+        Self::new(Http { token: Some(token), ..self.http.clone() }, &self.cache)
     }
 }
 

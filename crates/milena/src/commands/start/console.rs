@@ -16,7 +16,7 @@ use milena_console::{Console, LocalNode, Options, PathPrefix, Segment};
 use milena_http::Handler;
 use milena_metadata::Endpoint;
 use milena_node::Monitor;
-use milena_schema::RegistryClient;
+use milena_schema::{RegistryClient, SchemaCache};
 
 use super::http_audit::HttpAudit;
 use super::{logging, own_client, print_line};
@@ -43,7 +43,7 @@ pub(super) struct PendingConsole {
 
 impl PendingConsole {
     /// `host` is that of the console's own address.
-    pub(super) fn new(config: &BrokerConfig, monitor: &Monitor, host: &str) -> Result<Self> {
+    pub(super) fn new(config: &BrokerConfig, monitor: &Monitor, schemas: &SchemaCache, host: &str) -> Result<Self> {
         let file = config.milena_console_client_config().filter(|path| !path.is_empty()).map(Path::new);
         let mut properties = BTreeMap::from_iter(file.map(properties_in).transpose()?.unwrap_or_default());
         let mut endpoint = None;
@@ -74,7 +74,8 @@ impl PendingConsole {
         }
         options.read_only = config.milena_console_read_only();
         options.hosts = own_client::host_names(config, host);
-        options.registry = RegistryClient::from_properties(pairs())?.map(Arc::new);
+        options.registry = RegistryClient::from_properties(pairs())?.map(|it| it.with_cache(schemas).into());
+        options.memory = monitor.memory().clone();
         options.node = config.is_broker().then(|| Arc::new(Local(monitor.clone())) as Arc<dyn LocalNode>);
         let prefix = config.milena_console_path_prefix().unwrap_or_default();
         let prefix = prefix.parse::<PathPrefix>().with_context(|| format!("milena.console.path.prefix={prefix}"))?;
@@ -86,11 +87,12 @@ impl PendingConsole {
     }
 
     /// Uses the node's registry at `url`, unless the client settings name a registry or a cluster.
-    pub(super) fn use_registry(&mut self, url: &str, config: &BrokerConfig) -> Result<()> {
+    pub(super) fn use_registry(&mut self, url: &str, config: &BrokerConfig, schemas: &SchemaCache) -> Result<()> {
         if self.properties.contains_key("schema.registry.url") || self.endpoint.is_none() {
             return Ok(());
         }
-        self.options.registry = own_client::registry(url, config, &self.properties)?.map(Arc::new);
+        self.options.registry =
+            own_client::registry(url, config, &self.properties)?.map(|it| it.with_cache(schemas).into());
         Ok(())
     }
 

@@ -12,7 +12,9 @@ use milena_audit::Via;
 use milena_cli::output::warn;
 use milena_config::{BrokerConfig, Settings};
 use milena_http::{Handler, Options, Server};
+use milena_memory::Use;
 use milena_node::{Monitor, Node, https_source};
+use milena_schema::{Memory, SchemaCache};
 
 use super::console::PendingConsole;
 use super::print_line;
@@ -72,18 +74,20 @@ impl HttpServers {
         let (config, monitor) = nodes[0];
         let configs = &Vec::from_iter(nodes.iter().map(|(config, _)| *config));
         let mut http = Self::default();
+        let schemas = &SchemaCache::new(Memory::new(monitor.memory().share(Use::Schemas)));
         let monitors = || nodes.iter().map(|(_, monitor)| Monitor::clone(monitor)).collect();
         let mut metrics = Address::of(METRICS, metrics_address(config))?;
         let hides_names = defaults.hides_names(config);
         if let Some(address) = Address::of(CONSOLE, config.milena_console_listener())?
             && (config.is_broker() || !defaults.0.contains(&CONSOLE))
-            && let Some(console) = defaults.tolerate(&[CONSOLE], PendingConsole::new(config, monitor, address.host))?
+            && let Some(console) =
+                defaults.tolerate(&[CONSOLE], PendingConsole::new(config, monitor, schemas, address.host))?
         {
             let is_shared = metrics.take_if(|metrics| *metrics == address).is_some();
             let keys: &[&str] = if is_shared { &[CONSOLE, METRICS] } else { &[CONSOLE] };
             let shared = || if is_shared { monitors() } else { Vec::new() };
             let routes = |hosts| Routes::handler(shared(), hides_names, Some(console.slot()), hosts);
-            if let Some(bound) = defaults.tolerate(keys, http.open(address, &routes, configs))? {
+            if let Some(bound) = defaults.tolerate(keys, http.open(address, &routes, configs, monitor))? {
                 if !bound.ip().is_loopback() {
                     console.warn_of_exposure(address.is_tls);
                 }
@@ -94,12 +98,12 @@ impl HttpServers {
         }
         if let Some(address) = metrics {
             let routes = |hosts| Routes::handler(monitors(), hides_names, None, hosts);
-            let bound = defaults.tolerate(&[METRICS], http.open(address, &routes, configs))?;
+            let bound = defaults.tolerate(&[METRICS], http.open(address, &routes, configs, monitor))?;
             http.metrics_url = bound.map(|bound| address.url(bound));
         }
         // After those, so that its default port yields to a configured one.
-        http.open_registry(configs, defaults)?;
-        http.open_rest(configs, monitor).context(REST)?;
+        http.open_registry(configs, monitor, schemas, defaults)?;
+        http.open_rest(configs, monitor, schemas).context(REST)?;
         Ok(http)
     }
 
@@ -108,10 +112,12 @@ impl HttpServers {
         address: Address<'_>,
         routes: &dyn Fn(Option<Vec<String>>) -> Handler,
         nodes: &[&BrokerConfig],
+        monitor: &Monitor,
     ) -> Result<SocketAddr> {
         let options = Options {
             tls: address.is_tls.then(|| https_source(nodes[0])).transpose()?,
             on_tls_failure: Some(self.tls_audit.hook(Via::Console)),
+            memory: monitor.memory().share(Use::HttpBodies).clone(),
             ..Options::default()
         };
         let server = address.serve(nodes, options, routes)?;
@@ -120,28 +126,34 @@ impl HttpServers {
         Ok(bound)
     }
 
-    fn open_registry(&mut self, nodes: &[&BrokerConfig], defaults: &DefaultListeners) -> Result<()> {
+    fn open_registry(
+        &mut self,
+        nodes: &[&BrokerConfig],
+        monitor: &Monitor,
+        schemas: &SchemaCache,
+        defaults: &DefaultListeners,
+    ) -> Result<()> {
         let Some(address) = Address::of(REGISTRY, nodes[0].milena_registry_listener())? else { return Ok(()) };
         if nodes[0].is_broker() {
-            self.registry = defaults.tolerate(&[REGISTRY], RegistryService::open(address, nodes))?;
+            self.registry = defaults.tolerate(&[REGISTRY], RegistryService::open(address, nodes, monitor.memory()))?;
         } else if !defaults.0.contains(&REGISTRY) {
             warn(&format!("{REGISTRY} has no effect on a node that is only a controller"));
         }
         let Some(registry) = &self.registry else { return Ok(()) };
         registry.exposure().into_iter().for_each(warn);
         if let Some(console) = &mut self.console
-            && let Err(error) = console.use_registry(&registry.socket_url(), nodes[0])
+            && let Err(error) = console.use_registry(&registry.socket_url(), nodes[0], schemas)
         {
             warn(&format!("the console cannot use the schema registry: {error:#}"));
         }
         Ok(())
     }
 
-    fn open_rest(&mut self, nodes: &[&BrokerConfig], monitor: &Monitor) -> Result<()> {
+    fn open_rest(&mut self, nodes: &[&BrokerConfig], monitor: &Monitor, schemas: &SchemaCache) -> Result<()> {
         let Some(address) = Address::of(REST, nodes[0].milena_rest_listener())? else { return Ok(()) };
         if nodes[0].is_broker() {
             let registry_url = self.registry.as_ref().map(RegistryService::socket_url);
-            self.rest = Some(RestService::open(address, nodes, monitor, registry_url.as_deref())?);
+            self.rest = Some(RestService::open(address, nodes, monitor, registry_url.as_deref(), schemas)?);
         } else {
             warn(&format!("{REST} has no effect on a node that is only a controller"));
         }

@@ -10,10 +10,12 @@ use milena_client::Client;
 use milena_config::value::parse_list;
 use milena_config::{BrokerConfig, Settings};
 use milena_http::{Server, StatusCode};
+use milena_memory::{Budget, Use};
 use milena_metadata::Endpoint;
 use milena_node::{Monitor, Node, https_source_for_logins};
 use milena_operations::logins::password_mechanisms;
 use milena_rest::{Metrics, Options, Proxy};
+use milena_schema::SchemaCache;
 
 use super::Arguments;
 use super::http_audit::HttpAudit;
@@ -53,8 +55,9 @@ impl RestService {
         nodes: &[&BrokerConfig],
         monitor: &Monitor,
         registry_url: Option<&str>,
+        schemas: &SchemaCache,
     ) -> Result<Self> {
-        let (options, endpoint) = options(address, nodes[0], registry_url)?;
+        let (options, endpoint) = options(address, nodes[0], monitor.memory(), registry_url, schemas)?;
         let metrics = monitor.register(Arc::<Metrics>::default());
         let tls_audit = TlsAudit::default();
         let limits = milena_http::Options {
@@ -62,6 +65,7 @@ impl RestService {
             on_tls_failure: Some(tls_audit.hook(Via::Rest)),
             // The logs, Kafka's clients and the probes need the other descriptors.
             max_connections: MAX_CONNECTIONS.min(milena_io::open_files_limit() / 8),
+            memory: monitor.memory().share(Use::HttpBodies).clone(),
             ..milena_rest::server_options(&metrics)
         };
 
@@ -102,7 +106,13 @@ impl RestService {
 }
 
 /// The console's client settings are never read, because their credentials would let everyone in.
-fn options(address: Address<'_>, config: &BrokerConfig, registry_url: Option<&str>) -> Result<(Options, Endpoint)> {
+fn options(
+    address: Address<'_>,
+    config: &BrokerConfig,
+    memory: &Budget,
+    registry_url: Option<&str>,
+    schemas: &SchemaCache,
+) -> Result<(Options, Endpoint)> {
     let listener = own_client::choose_listener(config, false).context("the node advertises no listener for clients")?;
     let name = &listener.name;
     ensure!(
@@ -124,7 +134,8 @@ fn options(address: Address<'_>, config: &BrokerConfig, registry_url: Option<&st
     let options = Options {
         client: Client::builder().client_id("milena-rest").properties(pairs)?,
         mechanisms,
-        registry: registry.flatten().map(Arc::new),
+        registry: registry.flatten().map(|it| it.with_cache(schemas).into()),
+        memory: memory.clone(),
         creates_topics: config.auto_create_topics_enable(),
         // A page that has pointed its own name at this address has no credentials, and fails the certificate's check.
         hosts: (!has_sasl && !address.is_tls).then(|| own_client::host_names(config, address.host)),

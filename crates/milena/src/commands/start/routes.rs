@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use milena::services::collect_metrics;
-use milena_http::{Handler, Method, Request, Response, StatusCode, header, response, text};
+use milena_http::{Body, Handler, Method, Request, Response, StatusCode, header, response, text};
 use milena_metrics::{CONTENT_TYPE, Exposition};
 use milena_node::Monitor;
 use milena_runtime::{Env, ThreadPool};
@@ -81,7 +81,7 @@ impl Routes {
                 text(StatusCode::FORBIDDEN, "add this host name to milena.console.allowed.hosts\n")
             }
             _ => match self.scrape().await {
-                Ok(scrape) => response(StatusCode::OK, CONTENT_TYPE, Bytes::from_owner(scrape)),
+                Ok(scrape) => response(StatusCode::OK, CONTENT_TYPE, Body::Held(Bytes::from_owner(scrape))),
                 Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
         }

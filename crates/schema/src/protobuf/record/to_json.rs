@@ -11,16 +11,10 @@ use super::{Occurrence, Occurrences, by_field, descend, elements, in_field};
 use crate::protobuf::model::{Field, Kind, MessageId, MessageType, Model};
 use crate::protobuf::scalar::Scalar;
 use crate::protobuf::wire::Raw;
-use crate::{Result, SchemaError, max_converted_bytes};
+use crate::{Result, SchemaError};
 
-pub(super) fn decode(model: &Model, id: MessageId, bytes: &[u8]) -> Result<(String, bool)> {
-    let mut decoder = Decoder {
-        model,
-        json: String::new(),
-        max_bytes: max_converted_bytes(bytes.len()),
-        depth: 0,
-        has_unknown_fields: false,
-    };
+pub(super) fn decode(model: &Model, id: MessageId, bytes: &[u8], max_bytes: usize) -> Result<(String, bool)> {
+    let mut decoder = Decoder { model, json: String::new(), max_bytes, depth: 0, has_unknown_fields: false };
     decoder.message(id, &[bytes])?;
     Ok((decoder.json, decoder.has_unknown_fields))
 }
