@@ -3,6 +3,7 @@
 mod proof;
 
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,8 @@ pub struct Authorizer {
     super_users: Vec<String>,
     allows_without_acls: bool,
     acls: ArcSwapOption<Acls>,
+    /// Counts the changes of `acls`, after each.
+    version: AtomicU64,
     denials: Mutex<Denials>,
 }
 
@@ -49,13 +52,20 @@ impl Denials {
 impl Authorizer {
     /// An authorizer that allows only `super_users` until ACLs are published.
     pub fn new(super_users: Vec<String>, allows_without_acls: bool) -> Arc<Self> {
-        Arc::new(Self { super_users, allows_without_acls, acls: ArcSwapOption::empty(), denials: Mutex::default() })
+        Arc::new(Self {
+            super_users,
+            allows_without_acls,
+            acls: ArcSwapOption::empty(),
+            version: AtomicU64::new(0),
+            denials: Mutex::default(),
+        })
     }
 
     /// Replaces all ACLs at once.
     pub fn publish(&self, acls: &Acls) {
         if !self.acls.load().as_ref().is_some_and(|current| current.is_clone_of(acls)) {
             self.acls.store(Some(Arc::new(acls.clone())));
+            self.version.fetch_add(1, Ordering::Release);
         }
     }
 
@@ -99,6 +109,12 @@ impl Caller {
     #[inline]
     pub fn is_restricted(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// A number that changes with the ACLs, if they apply. A later decision holds for as long as it stays the same.
+    #[inline]
+    pub fn acls_version(&self) -> Option<u64> {
+        self.0.as_ref().map(|client| client.authorizer.version.load(Ordering::Acquire))
     }
 
     /// Requires an operation on a resource.

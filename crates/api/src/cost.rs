@@ -60,18 +60,20 @@ pub enum Pool {
     Request,
     /// Listings, descriptions and changes of the cluster.
     Admin,
+    /// The requests that nodes need of each other, in the place of any other pool. Only dispatch chooses it.
+    Replication,
 }
 
 /// The pools of a listener. A connection has at most one request in them. Clones share the threads.
 #[derive(Clone)]
-pub struct Pools([TaskPool; 3]);
+pub struct Pools([TaskPool; 4]);
 
 impl Pools {
     /// Pools that start their threads on demand.
     pub fn new(env: &Env) -> Self {
         // With two threads, a short request need not wait for a long one even on a single core.
         let threads = env.cores().clamp(2, MAX_THREADS);
-        Self(["fetch", "request", "admin"].map(|name| env.task_pool(name, threads)))
+        Self(["fetch", "request", "admin", "replication"].map(|name| env.task_pool(name, threads)))
     }
 
     pub(crate) fn get(&self, pool: Pool) -> &TaskPool {

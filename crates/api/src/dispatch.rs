@@ -24,6 +24,7 @@ use crate::error::RequestError;
 use crate::handler::{Handler, frame};
 use crate::header::{Header, key_and_version, write_response};
 use crate::metrics::ReactorMetrics;
+use crate::origin::is_from_node;
 use crate::policies::Policies;
 use crate::registry::{ApiSpec, Bound, ListenerKind, Route, Serve};
 use crate::request::{Call, OwnedRequest};
@@ -303,10 +304,14 @@ impl Dispatch {
 
     #[cold]
     fn move_call(&self, handler: &Arc<dyn Serve>, pool: Pool, call: &Call<'_>, replies: &mut Replies<'_>) {
+        let is_replication = self.find(call.header.key).is_some_and(|api| is_from_node(call, api.spec.access));
+        let pool = if is_replication { Pool::Replication } else { pool };
+
         let handler = Arc::clone(handler);
         let request = OwnedRequest::new(call, replies);
         // Nodes must be able to say everything that the cluster's size requires.
-        let is_of_node = self.find(call.header.key).is_some_and(|api| api.spec.access.is_only_for_nodes());
+        let is_of_node =
+            is_replication || self.find(call.header.key).is_some_and(|api| api.spec.access.is_only_for_nodes());
         let serve = Box::new(move |replies: &mut Replies<'_>| {
             if !is_of_node {
                 let call = request.call();

@@ -12,6 +12,7 @@ mod error;
 mod handler;
 mod header;
 mod metrics;
+mod origin;
 mod policies;
 mod quotas;
 #[cfg(test)]

@@ -4,9 +4,16 @@
 use milena_api::Pools;
 use milena_runtime::{Env, ThreadPool};
 
+/// A fetcher has one request at a time, so few read at once.
+const REPLICA_READERS: usize = 8;
+
 /// Threads for DescribeLogDirs, which may wait for a disk. It must delay neither fetches nor other listings.
 #[derive(Clone)]
 pub(crate) struct DirectoryReaders(pub ThreadPool);
+
+/// Threads for the disk reads of other replicas, which must not wait for those of clients.
+#[derive(Clone)]
+pub(crate) struct ReplicaReaders(pub ThreadPool);
 
 /// Threads that continue the appends of Produce requests.
 #[derive(Clone)]
@@ -22,13 +29,19 @@ pub(crate) struct RequestThreads {
     pub pools: Pools,
     pub workers: Workers,
     pub directory_readers: DirectoryReaders,
+    pub replica_readers: ReplicaReaders,
 }
 
 impl RequestThreads {
     pub(crate) fn new(env: &Env, reactors: usize) -> Self {
         let workers =
             Workers { validators: env.pool("worker", reactors), compressors: env.pool("compressor", reactors) };
-        Self { pools: Pools::new(env), workers, directory_readers: DirectoryReaders(env.pool("log-dirs", 2)) }
+        Self {
+            pools: Pools::new(env),
+            workers,
+            directory_readers: DirectoryReaders(env.pool("log-dirs", 2)),
+            replica_readers: ReplicaReaders(env.pool("replica-reader", REPLICA_READERS)),
+        }
     }
 
     /// Returns once no request uses a log any more.
@@ -38,5 +51,6 @@ impl RequestThreads {
         self.workers.validators.stop();
         self.workers.compressors.stop();
         self.directory_readers.0.stop();
+        self.replica_readers.0.stop();
     }
 }

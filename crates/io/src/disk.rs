@@ -185,6 +185,12 @@ pub trait File: Send + Sync + std::fmt::Debug {
     /// Reads into `buf` from `position`. A short read happens only at the end of the file.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
 
+    /// Under [`CachedOnly`](crate::CachedOnly), misses unless a range seems to be cached, for `sendfile`, which always
+    /// waits. Only some of the pages are probed.
+    fn check_cached(&self, _bytes: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Writes all buffers one after another from `position` on; the file grows as needed.
     ///
     /// # Errors

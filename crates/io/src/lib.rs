@@ -7,6 +7,7 @@ pub mod background;
 pub mod clock;
 pub mod disk;
 pub mod objects;
+mod page_cache;
 pub mod platform;
 mod real;
 pub mod rng;
@@ -17,6 +18,7 @@ pub use disk::{
     BLOCK_BYTES, BlockBuffer, Blocks, Disk, DiskLock, DurableFile, Entry, File, FileExt, FileOwner, Metadata, OpenMode,
     Space, is_disk_failure, is_out_of_files,
 };
+pub use page_cache::{CachedOnly, Guess};
 pub use real::{RealDisk, close_idle_file, open_files_limit};
 pub use rng::{RealRng, Rng, SimRng};
 pub use sim::{Fault, FaultKind, SimDisk, StepKind};

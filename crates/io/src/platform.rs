@@ -24,6 +24,11 @@ pub fn is_portable() -> bool {
     !cfg!(target_os = "linux") || (cfg!(debug_assertions) && *FORCED)
 }
 
+/// Whether this byte is in the page cache. False if the system cannot report that.
+pub fn is_cached(file: &File, position: u64) -> bool {
+    read_cached(file, &mut [0], position).is_ok()
+}
+
 /// Declares functions that call their namesake in the implementation in use.
 macro_rules! dispatch {
     ($($(#[$doc:meta])* $vis:vis fn $name:ident($($arg:ident: $type:ty),*) $(-> $output:ty)?;)*) => {$(
@@ -48,8 +53,9 @@ dispatch! {
     /// A monotonic time in ns, from the cheapest clock. It may advance in steps of up to 10 ms.
     pub fn coarse_nanos() -> u64;
 
-    /// Whether this byte is in the page cache. False if the system cannot report that.
-    pub fn is_cached(file: &File, position: u64) -> bool;
+    /// Reads as far as the bytes are in the page cache. Fails with `WouldBlock` if the first is not, and with
+    /// `Unsupported` if the system or the file system cannot tell.
+    pub(crate) fn read_cached(file: &File, buf: &mut [u8], position: u64) -> io::Result<usize>;
 
     /// Loads up to `len` bytes into the page cache. Returns their number, which is 0 at the end of the file.
     pub fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usize>;

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 
 use crate::disk::{Blocks, DurableFile};
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode, Space};
-use crate::{background, platform};
+use crate::{background, page_cache, platform};
 use cache::{CachedFile, evicting};
 pub use cache::{close_idle_file, open_files_limit};
 
@@ -115,6 +115,7 @@ impl Disk for RealDisk {
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Option<Metadata>> {
+        page_cache::check_may_block()?;
         match fs::metadata(path) {
             Ok(found) if found.is_dir() => Ok(Some(Metadata { is_dir: true, len: 0 })),
             Ok(found) => Ok(Some(Metadata { is_dir: false, len: found.len() })),

@@ -121,6 +121,7 @@ struct State {
     /// The machine's clock, ms since 1970.
     now_ms: i64,
     ignores_syncfs: bool,
+    is_evicted: bool,
 }
 
 impl SimDisk {
@@ -148,6 +149,7 @@ impl SimDisk {
             accrued_fsync_time: Duration::ZERO,
             now_ms: 0,
             ignores_syncfs: false,
+            is_evicted: false,
         };
         Self { state: Arc::new(Mutex::new(state)), released: Arc::default() }
     }
@@ -155,6 +157,11 @@ impl SimDisk {
     /// From now on [`Disk::sync_file_system`] succeeds and makes nothing durable, as on FUSE.
     pub fn ignore_syncfs(&self) {
         self.state.lock().ignores_syncfs = true;
+    }
+
+    /// From now on nothing is in the page cache, so every read under [`CachedOnly`](crate::CachedOnly) misses.
+    pub fn evict(&self) {
+        self.state.lock().is_evicted = true;
     }
 
     /// Sets the clock used for modification times, ms since 1970. It does not advance by itself.

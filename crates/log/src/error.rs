@@ -58,6 +58,9 @@ pub enum LogError {
         /// The requested offset.
         offset: Offset,
     },
+    /// A lookup that must not block needs the disk.
+    #[error("the records are not in memory")]
+    NotCached,
     /// A repair was aborted by its host or by a change to the log. It can be retried.
     #[error("the repair was interrupted")]
     Interrupted,

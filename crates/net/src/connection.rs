@@ -14,13 +14,14 @@ use std::time::Duration;
 use crate::client::{Client, MoveQueues, panic_message};
 use crate::close_reason::CloseReason;
 use crate::frames::{FrameState, Frames, Gate};
-use crate::outgoing::{FileRange, Piece};
+use crate::outgoing::Piece;
 use crate::prefetch::Prefetcher;
 use crate::queue::{ReplyLimits, ReplyQueue};
 use crate::replies::{MAX_TURN_COST, Replies};
 use crate::reserve::{Allowance, Grant, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState, Registration};
+use crate::unsent::{Unsent, max_buffered_bytes};
 use crate::{Peer, Service, Stall};
 
 /// Bytes sent per turn before yielding to other connections.
@@ -35,6 +36,7 @@ pub(crate) struct Connection<S: Service> {
     client: Client<S>,
     reservation: Reservation,
     prefetcher: Prefetcher,
+    unsent: Unsent,
     schedule: Schedule,
     /// Lower until the peer has authenticated.
     max_frame_bytes: usize,
@@ -63,6 +65,7 @@ impl<S: Service> Connection<S> {
             client,
             reservation: Reservation::None,
             prefetcher: Prefetcher::default(),
+            unsent: Unsent::default(),
             schedule: Schedule::default(),
             max_frame_bytes: 0,
             is_authenticated: false,
@@ -253,15 +256,17 @@ impl<S: Service> Connection<S> {
                 yield_turn(cx);
                 return Poll::Pending;
             }
+            let stream = &mut self.client.stream;
+            let max_bytes =
+                stream.buffered_bytes().map_or(usize::MAX, |_| max_buffered_bytes(&self.reactor.shared.responses));
             let result = match piece {
-                Piece::Bytes { bytes, more } => self.client.stream.try_send(bytes, more),
-                Piece::File(FileRange { file, position, len, cold: false, .. }) => {
-                    self.client.stream.try_send_file(&**file, *position, *len, self.queue.out.len())
-                }
-                Piece::File(FileRange { file, position, len, .. }) => {
-                    let cached = ready!(self.prefetcher.poll(cx, file, *position, *len));
-                    let sent = self.client.stream.try_send_file(&**file, *position, cached, self.queue.out.len());
-                    sent.inspect(|count| self.prefetcher.sent(*count as u64))
+                Piece::Bytes { bytes, more } => stream.try_send(&bytes[..bytes.len().min(max_bytes)], more),
+                Piece::File(range) => {
+                    let out = &self.queue.out;
+                    let send = |len: u64| {
+                        stream.try_send_file(&*range.file, range.position, len.min(max_bytes as u64), out.len())
+                    };
+                    ready!(self.prefetcher.poll_send(cx, range, out.is_replication, send))
                 }
             };
             match result {
@@ -272,6 +277,7 @@ impl<S: Service> Connection<S> {
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     self.queue.out.compact();
+                    self.queue.out.shrink();
                     ready!(self.client.stream.poll_writable(cx))?;
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -387,13 +393,21 @@ impl<S: Service> Connection<S> {
         // A head alone must not get a connection closed, unless it has taken a part of a reserve.
         let has_grant = matches!(self.reservation, Reservation::Reading(_));
         let received = Some(self.client.received.held()).filter(|held| *held > HEAD_BYTES as u64 || has_grant);
-        self.reactor.claim(&self.entry, received.unwrap_or(0) + self.held_by_replies());
+        let replies = self.hold_replies();
+        self.reactor.claim(&self.entry, received.unwrap_or(0) + replies);
     }
 
-    /// Memory held by replies if it exceeds the per-connection allowance, otherwise 0.
-    fn held_by_replies(&self) -> u64 {
-        let held = self.queue.held();
-        if held > self.reactor.shared.config.max_unsent_bytes as u64 { held } else { 0 }
+    /// Counts the memory of the unsent replies. Returns the part that is receive memory: all of it above the
+    /// per-connection allowance, and otherwise what the share of responses cannot hold.
+    fn hold_replies(&mut self) -> u64 {
+        let shared = &self.reactor.shared;
+        let mut held = self.queue.held() as usize;
+        if held > 0 {
+            held += self.queue.out.list_bytes() + self.client.stream.buffered_bytes().unwrap_or(0);
+        }
+
+        let shared_bytes = if held > shared.config.max_unsent_bytes { 0 } else { held };
+        (held - shared_bytes + self.unsent.hold(shared_bytes, &shared.responses)) as u64
     }
 
     fn wake_up(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {

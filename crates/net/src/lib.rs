@@ -72,6 +72,8 @@ mod state;
 mod stream;
 /// The memory limit before authentication.
 mod unauthenticated;
+/// The memory of replies that wait for their sockets.
+mod unsent;
 
 pub use config::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig};
 pub use detached::{DetachedReplies, DetachedReply};
@@ -88,3 +90,4 @@ pub use reply::{Pipelining, Reply};
 pub use server::{BoundServer, Server};
 pub use service::{Peer, Service};
 pub use stall::Stall;
+pub use unsent::free_for_copies;

@@ -19,7 +19,7 @@ pub struct FileRange {
     pub position: u64,
     /// Length of the range, in bytes.
     pub len: u64,
-    /// The range may not be in the page cache. It is probed before sending, and read in by a thread if necessary.
+    /// Where the kernel cannot tell what it has cached, a thread loads the range before it is sent.
     pub cold: bool,
     /// Notified of a disk error in the range.
     pub owner: Option<Arc<dyn FileOwner>>,
@@ -45,6 +45,8 @@ pub(crate) struct PlacedRange {
 
 /// Number of sent file ranges that triggers compaction of the buffer.
 const MAX_SENT_RANGES: usize = 64;
+/// The unused capacity that a buffer may keep while its socket is full.
+const MAX_SPARE_BYTES: usize = 16 << 10;
 /// Initial capacity of a deferred reply, so that a short one needs no reallocation.
 const INITIAL_FRAME_BYTES: usize = 128;
 
@@ -89,6 +91,8 @@ pub struct Outgoing {
     pub(crate) errors: Option<Box<ReplyErrors>>,
     /// Set to true whenever the socket takes bytes, until the buffer is empty.
     pub progress: Option<Arc<AtomicBool>>,
+    /// The file ranges go to another replica, so they are loaded without waiting for those of clients.
+    pub is_replication: bool,
 }
 
 impl Default for Outgoing {
@@ -116,6 +120,7 @@ impl Outgoing {
             ranges_sent: 0,
             errors: None,
             progress: None,
+            is_replication: false,
         }
     }
 
@@ -159,6 +164,12 @@ impl Outgoing {
     #[inline]
     pub(crate) fn len(&self) -> u64 {
         (self.bytes.len() - self.sent) as u64 + self.file_bytes
+    }
+
+    /// The memory of its list of file ranges.
+    #[inline]
+    pub(crate) fn list_bytes(&self) -> usize {
+        self.ranges.capacity() * size_of::<PlacedRange>()
     }
 
     /// Number of unsent file ranges.
@@ -211,6 +222,7 @@ impl Outgoing {
             }
         }
         self.progress = other.progress.or(self.progress.take());
+        self.is_replication |= other.is_replication;
         let shift = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
         for placed in other.ranges {
@@ -274,14 +286,22 @@ impl Outgoing {
         (self.sent, self.ranges_sent) = (0, 0);
     }
 
+    /// Frees most of a large buffer that has little to send, as it may wait for a slow peer.
+    pub(crate) fn shrink(&mut self) {
+        if self.bytes.capacity() > MAX_SPARE_BYTES + 2 * self.bytes.len() {
+            self.bytes.shrink_to_fit();
+        }
+    }
+
     /// Clears the buffer after everything has been sent.
     #[inline]
     pub(crate) fn reset(&mut self) {
         self.progress = None;
+        self.is_replication = false;
         debug_assert!(self.next().is_none());
         (self.sent, self.ranges_sent) = (0, 0);
         self.bytes.clear();
-        let capacity_bytes = self.ranges.capacity() * size_of::<PlacedRange>();
+        let capacity_bytes = self.list_bytes();
         if capacity_bytes > 0 {
             self.ranges.clear();
             spare::keep(std::mem::take(&mut self.ranges), capacity_bytes);

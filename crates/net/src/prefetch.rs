@@ -1,93 +1,94 @@
-//! Loads file ranges into the page cache before they are sent, so that a reactor does not block on the disk. A thread
-//! reads the missing pages, and the connection then resumes.
+//! Sends file ranges without waiting for the disk. A send is first tried in the page cache. If it misses, a thread loads
+//! the pages, and the connection then resumes.
 
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use milena_io::{File, background, platform};
-use tokio::task::JoinHandle;
+use milena_io::{CachedOnly, File, Guess, background, platform};
+use tokio::sync::Semaphore;
 
-/// Bytes probed at a time.
-const PROBE_BYTES: u64 = 1 << 20;
-/// Distance between probed bytes. A log's pages are cached and evicted in order, so they form long runs. A shorter
-/// missing run can go undetected, and then the reactor blocks for one read.
-const PROBE_STRIDE: u64 = 512 << 10;
+use crate::outgoing::FileRange;
+
+/// The threads of one reactor that load the ranges of clients.
+const CLIENT_THREADS: usize = 4;
+/// All its threads. The others are left for replication.
+pub(crate) const MAX_THREADS: usize = 2 * CLIENT_THREADS;
+/// Bytes that a thread loads in one call.
+const STEP_BYTES: u64 = 1 << 20;
 /// Bytes that a thread loads before sending resumes.
 const PREFETCH_BYTES: u64 = 4 << 20;
 
+thread_local! {
+    /// A permit for each of this reactor's [`CLIENT_THREADS`].
+    static CLIENT_TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(CLIENT_THREADS));
+}
+
 /// The page cache state of the file range that a connection is about to send.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Prefetcher {
-    /// Bytes known to be cached, starting at the send position.
-    cached: u64,
-    /// The background read in progress, and its length.
-    reading: Option<(JoinHandle<io::Result<()>>, u64)>,
+    /// The bytes from the send position on that a thread has loaded, or is loading.
+    loaded: u64,
+    loading: Option<Pin<Box<dyn Future<Output = ()>>>>,
 }
 
 impl Prefetcher {
-    /// How many of the next bytes can be sent without blocking on the disk, at least one. Pending while a thread reads
-    /// them. Read errors are ignored, because the send will hit them too.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, file: &Arc<dyn File>, position: u64, len: u64) -> Poll<u64> {
-        self.poll_with(cx, file, position, len, |at| is_cached(&**file, at))
-    }
-
-    /// Like [`poll`](Self::poll). `is_cached` returns whether the byte at a position is in the page cache.
-    #[allow(clippy::disallowed_methods, reason = "a simulated file is always cached")]
-    fn poll_with(
+    /// Has `send` send up to the given number of bytes of a range. Pending while a thread loads them.
+    pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
-        file: &Arc<dyn File>,
-        position: u64,
-        len: u64,
-        is_cached: impl Fn(u64) -> bool,
-    ) -> Poll<u64> {
-        if self.reading.is_none() && self.cached == 0 {
-            let probed = len.min(PROBE_BYTES);
-            if probes(position, probed).all(is_cached) {
-                self.cached = probed;
-            } else {
-                let (file, ahead) = (Arc::clone(file), len.min(PREFETCH_BYTES));
-                self.reading = Some((tokio::task::spawn_blocking(move || read(&*file, position, ahead)), ahead));
+        range: &FileRange,
+        is_replication: bool,
+        mut send: impl FnMut(u64) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        if self.loading.is_none() {
+            // Loaded pages are checked too, because a slow client leaves the kernel the time to evict them.
+            let cached_only =
+                CachedOnly::begin(if range.cold && self.loaded == 0 { Guess::Missing } else { Guess::Cached });
+            let sent = send(if self.loaded > 0 { self.loaded } else { range.len });
+            if !cached_only.has_missed() {
+                return Poll::Ready(self.count(sent));
             }
+
+            self.loaded = range.len.min(PREFETCH_BYTES);
+            let bytes = range.position..range.position + self.loaded;
+            self.loading = Some(Box::pin(load(Arc::clone(&range.file), bytes, is_replication)));
         }
-        if let Some((thread, ahead)) = &mut self.reading {
-            // A panic in the thread is ignored too.
-            let _ = ready!(Pin::new(thread).poll(cx));
-            self.cached = *ahead;
-            self.reading = None;
+
+        if let Some(loading) = &mut self.loading {
+            ready!(loading.as_mut().poll(cx));
         }
-        Poll::Ready(self.cached)
+        self.loading = None;
+
+        // This send may block, so that it makes progress whatever the kernel reports, and meets the error of a failed load.
+        Poll::Ready(self.count(send(self.loaded)))
     }
 
-    /// Records that `count` bytes were sent.
-    pub(crate) fn sent(&mut self, count: u64) {
-        self.cached = self.cached.saturating_sub(count);
+    fn count(&mut self, sent: io::Result<usize>) -> io::Result<usize> {
+        sent.inspect(|count| self.loaded = self.loaded.saturating_sub(*count as u64))
     }
 }
 
-/// Whether this byte can be read without blocking on the disk. False if the file system cannot report that.
-fn is_cached(file: &dyn File, position: u64) -> bool {
-    match file.os_file() {
-        Ok(file) => platform::is_cached(&file, position),
-        // A simulated file is in memory.
-        Err(error) => error.kind() == io::ErrorKind::Unsupported,
-    }
-}
+/// Loads a range on a thread.
+#[allow(clippy::disallowed_methods, reason = "a file of the simulator is always cached")]
+async fn load(file: Arc<dyn File>, bytes: Range<u64>, is_replication: bool) {
+    let turn = if is_replication { None } else { CLIENT_TURNS.with(Arc::clone).acquire_owned().await.ok() };
 
-/// The positions to probe: the last byte of each gap, because the first usually shares a page with data that was just
-/// read or sent. They ascend, because Linux loads a probed page, and an isolated page ahead of the rest makes it read
-/// ahead in small pages.
-fn probes(position: u64, len: u64) -> impl Iterator<Item = u64> {
-    (1..=len.div_ceil(PROBE_STRIDE)).map(move |gaps| position + len.min(gaps * PROBE_STRIDE) - 1)
+    let job = move || {
+        let _turn = turn;
+        read(&*file, bytes.start, bytes.end - bytes.start)
+    };
+    // The send meets the same error.
+    let _ = tokio::task::spawn_blocking(job).await;
 }
 
 /// Loads a range into the page cache.
 fn read(file: &dyn File, mut position: u64, len: u64) -> io::Result<()> {
     let (file, end) = (file.os_file()?, position + len);
     while position < end {
-        let read = platform::prefetch(&file, position, PROBE_BYTES.min(end - position) as usize)?;
+        let read = platform::prefetch(&file, position, STEP_BYTES.min(end - position) as usize)?;
         if read == 0 {
             break;
         }
@@ -97,72 +98,53 @@ fn read(file: &dyn File, mut position: u64, len: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// The tests stub the page cache probe, because they can't control what the kernel caches.
+/// The tests use the simulated disk, because they can't control what the kernel caches.
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::task::Waker;
+
+    use milena_io::{Disk, FileExt, OpenMode, SimDisk};
+
     use super::*;
 
-    const LEN: u64 = 3 << 20;
-
-    fn file(len: u64) -> Arc<dyn File> {
-        let file = tempfile::tempfile().unwrap();
-        file.set_len(len).unwrap();
-        Arc::new(file)
+    fn recent_range(disk: &SimDisk) -> FileRange {
+        let file = disk.open("/segment".as_ref(), OpenMode::Create).unwrap();
+        file.write_at(b"batch", 0).unwrap();
+        FileRange { file, position: 0, len: 5, cold: false, owner: None }
     }
 
-    /// The state after the first poll of a range: [`PROBE_BYTES`] bytes if it counts as cached, otherwise all that a thread
-    /// has read.
-    fn first_poll(position: u64, is_cached: impl Fn(u64) -> bool) -> Prefetcher {
-        let (file, mut prefetcher) = (file(LEN), Prefetcher::default());
-        let cached = std::future::poll_fn(|cx| prefetcher.poll_with(cx, &file, position, LEN - position, &is_cached));
-        let cached = tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(cached);
-        assert_eq!(cached, prefetcher.cached);
-        prefetcher
+    fn send(range: &FileRange) -> impl FnMut(u64) -> io::Result<usize> {
+        |len| range.file.read_at(&mut vec![0; len as usize], range.position)
     }
 
-    #[test]
-    fn a_range_counts_as_cached_once_a_thread_has_read_it() {
-        let mut prefetcher = first_poll(4097, |_| false);
-        assert_eq!(prefetcher.cached, LEN - 4097);
-        prefetcher.sent(1000);
-        assert_eq!(prefetcher.cached, LEN - 5097);
-    }
+    #[tokio::test]
+    async fn a_recent_range_that_was_evicted_waits_for_a_thread_but_replication_not_for_those_of_clients() {
+        milena_testkit::wait::arm_watchdog();
 
-    #[test]
-    fn a_cached_range_is_sent_without_waiting_one_probe_at_a_time() {
-        let file = file(LEN);
-        let mut cx = Context::from_waker(std::task::Waker::noop());
-        let mut prefetcher = Prefetcher::default();
-        let mut position = 0;
-        for expected in [PROBE_BYTES, PROBE_BYTES, PROBE_BYTES - 5, 5] {
-            let len = if expected == 5 { 5 } else { LEN - position - 5 };
-            assert_eq!(prefetcher.poll_with(&mut cx, &file, position, len, |_| true), Poll::Ready(expected));
-            prefetcher.sent(expected);
-            position += expected;
-        }
-        assert_eq!(position, LEN);
-    }
+        let disk = SimDisk::new(0);
+        let range = recent_range(&disk);
+        let busy = CLIENT_TURNS.with(Arc::clone).try_acquire_many_owned(CLIENT_THREADS as u32).unwrap();
+        let mut client = Prefetcher::default();
+        let mut is_sent =
+            || client.poll_send(&mut Context::from_waker(Waker::noop()), &range, false, send(&range)).is_ready();
+        assert!(is_sent());
 
-    #[test]
-    fn missing_pages_inside_a_range_are_detected() {
-        for missing in [0..PROBE_STRIDE, 4096..PROBE_STRIDE + 4096, PROBE_BYTES - 4096..LEN] {
-            assert_eq!(first_poll(0, |at| !missing.contains(&at)).cached, LEN, "{missing:?}");
-        }
-        assert_eq!(first_poll(0, |at| at < PROBE_BYTES).cached, PROBE_BYTES);
-    }
+        disk.evict();
+        assert!(!is_sent());
+        let mut follower = Prefetcher::default();
+        assert_eq!(poll_fn(|cx| follower.poll_send(cx, &range, true, send(&range))).await.unwrap(), 5);
+        assert!(!is_sent());
 
-    #[test]
-    fn a_range_is_probed_upwards_to_its_last_byte() {
-        assert_eq!(
-            probes(10, 2 * PROBE_STRIDE + 5).collect::<Vec<_>>(),
-            [PROBE_STRIDE + 9, 2 * PROBE_STRIDE + 9, 2 * PROBE_STRIDE + 14]
-        );
-        assert_eq!(probes(10, PROBE_STRIDE).collect::<Vec<_>>(), [PROBE_STRIDE + 9]);
-        assert_eq!(probes(10, 1).collect::<Vec<_>>(), [10]);
+        drop(busy);
+        assert_eq!(poll_fn(|cx| client.poll_send(cx, &range, false, send(&range))).await.unwrap(), 5);
+        assert_eq!(client.loaded, 0);
     }
 
     #[test]
     fn reading_ends_with_the_file() {
-        read(&*file(4096), 0, LEN).unwrap();
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(4096).unwrap();
+        read(&file, 0, PREFETCH_BYTES).unwrap();
     }
 }

@@ -20,9 +20,6 @@ use crate::state::{ReactorState, ServerState};
 use crate::stream::Stream;
 use crate::{Service, round};
 
-/// Maximum threads per reactor that read file ranges from disk before they are sent.
-const MAX_READERS: usize = 4;
-
 /// The inputs of a reactor.
 pub(crate) struct ReactorSetup<S: Service> {
     pub(crate) index: usize,
@@ -173,6 +170,6 @@ impl ReactorHandle {
 /// Builds a reactor's runtime.
 fn runtime() -> io::Result<LocalRuntime> {
     let mut builder = Builder::new_current_thread();
-    builder.enable_io().enable_time().thread_name("reader").max_blocking_threads(MAX_READERS);
+    builder.enable_io().enable_time().thread_name("reader").max_blocking_threads(crate::prefetch::MAX_THREADS);
     builder.on_thread_unpark(round::begin).build_local(LocalOptions::default())
 }

@@ -9,6 +9,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use milena_io::platform;
+use milena_memory::{Share, Use};
 use milena_metrics::{Collector, Distribution, Exposition, Histogram, Labels};
 use milena_runtime::Env;
 use milena_security::NodeSecurity;
@@ -40,6 +41,7 @@ pub(crate) struct ServerState {
     pub(crate) connections: Arc<Connections>,
     pub(crate) memory: Arc<ReceiveMemory>,
     pub(crate) reserves: Reserves,
+    pub(crate) responses: Share,
     /// When a shortage of memory was last logged.
     warned_at: Mutex<Option<Instant>>,
     pub(crate) load: Mutex<ReactorLoad>,
@@ -70,6 +72,7 @@ impl ServerState {
             stall_reports: Mutex::default(),
             memory,
             reserves,
+            responses: env.memory(Use::Responses).clone(),
             warned_at: Mutex::default(),
             security,
             admission_pools: AdmissionPools::new(env),

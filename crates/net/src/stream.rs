@@ -14,7 +14,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use crate::spare;
-pub(crate) use tls::TlsStream;
+pub(crate) use tls::{CHUNK_BYTES as TLS_CHUNK_BYTES, TlsStream};
 
 /// Maximum bytes per `sendfile` call, so that a fast reader of a large range does not starve other connections. Each
 /// call ends with a short packet, so this is at least the default `max.partition.fetch.bytes`.
@@ -98,6 +98,15 @@ impl Stream {
         short.map_or(read, Ok)
     }
 
+    /// The memory of bytes that it has taken and not yet sent; `None` if it never keeps any.
+    #[inline]
+    pub(crate) fn buffered_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Tls(stream) => Some(stream.unsent_capacity()),
+            Self::Tcp(_) | Self::Simulated(_) => None,
+        }
+    }
+
     /// Waits until the socket is writable.
     pub(crate) fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
@@ -136,6 +145,7 @@ impl Stream {
     /// Fails with `Unsupported` if the stream, the file or the system has no `sendfile`.
     fn try_sendfile(&self, file: &dyn File, position: u64, len: usize) -> io::Result<usize> {
         let Self::Tcp(socket) = self else { return Err(io::ErrorKind::Unsupported.into()) };
+        file.check_cached(position..position + len as u64)?;
         let file = file.os_file()?;
         socket.try_io(Interest::WRITABLE, || platform::send_file(socket.as_fd(), &file, position, len))
     }

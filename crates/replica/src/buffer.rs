@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use milena_io::File;
+use milena_memory::Lease;
 
 /// Pieces that are read as one sequence of bytes.
 #[derive(Debug, Default)]
@@ -69,6 +70,22 @@ impl Buffer {
         total.fetch_add(self.len(), Ordering::Relaxed);
         Arc::new(BufferFile { buffer: self, total: Arc::clone(total) })
     }
+}
+
+/// Has a file that is in memory in one piece hold `lease` for as long as it lives.
+pub fn leased(file: Arc<dyn File>, lease: Lease) -> Arc<dyn File> {
+    struct Leased {
+        file: Arc<dyn File>,
+        _lease: Lease,
+    }
+
+    impl AsRef<[u8]> for Leased {
+        fn as_ref(&self) -> &[u8] {
+            self.file.in_memory(0).unwrap_or_default()
+        }
+    }
+
+    Buffer(vec![Bytes::from_owner(Leased { file, _lease: lease })]).into_file(&Arc::default())
 }
 
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use milena_api::Guarded;
 use milena_config::BrokerConfig;
 use milena_io::{Clock, Rng};
+use milena_memory::{Share, Use};
 use milena_metrics::Collector;
 use milena_runtime::Env;
 
@@ -22,6 +23,10 @@ impl GuardedEnv {
 
     pub(crate) fn clock(&self) -> Arc<dyn Clock> {
         Arc::clone(self.0.clock())
+    }
+
+    pub(crate) fn memory(&self, purpose: Use) -> &Share {
+        self.0.memory(purpose)
     }
 
     pub(crate) fn random_seed(&self) -> u64 {

@@ -24,7 +24,7 @@ use crate::isr_changes::IsrChanges;
 use crate::log_progress::LogProgress;
 use crate::path_warnings::PathWarnings;
 use crate::publisher::PublisherHandle;
-use crate::request_threads::{DirectoryReaders, Workers};
+use crate::request_threads::{DirectoryReaders, ReplicaReaders, Workers};
 use crate::schema_lookup::SchemaLookup;
 use crate::share::ShareSessions;
 
@@ -33,6 +33,7 @@ use crate::share::ShareSessions;
 pub(crate) struct Readers(pub ThreadPool);
 
 impl Guarded for Readers {}
+impl Guarded for ReplicaReaders {}
 impl Guarded for Workers {}
 
 /// Reads tiered storage, if the broker has it. It needs a `Partition`, which only a guard gives out.
@@ -157,6 +158,7 @@ services! {
     guarded_metadata: GuardedMetadata,
     guarded_coordinators: Arc<GuardedCoordinators>,
     readers: Readers,
+    replica_readers: ReplicaReaders,
     schemas: Schemas,
     remote: Option<Arc<RemoteLogManager>>,
     relay: Option<Arc<Relay>>,

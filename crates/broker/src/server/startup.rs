@@ -316,6 +316,7 @@ fn dispatch(
         path_warnings: parts.path_warnings,
         telemetry: ClientMetrics(Telemetry::new(&env, Arc::clone(&metadata))),
         directory_readers: threads.directory_readers.clone(),
+        replica_readers: threads.replica_readers.clone(),
         workers: threads.workers.clone(),
         env: GuardedEnv::new(env.clone()),
         guarded_metadata,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use milena_api::Session;
 use milena_coordinator::share::{AcquireLimits, LogBatch};
-use milena_io::FileExt;
+use milena_io::{CachedOnly, FileExt, Guess};
 use milena_log::{LogError, Slice};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_fetch_response::AcquiredRecords;
@@ -26,7 +26,7 @@ const SMALL_BATCH_BYTES: usize = 2 << 10;
 const READ_AHEAD_BYTES: usize = 16 << 10;
 /// Limit on one read from tiered storage. A fetch usually acquires far less than its `max_bytes`.
 const REMOTE_READ_BYTES: usize = 1 << 20;
-/// Limit on one read of local records that are not recent, because all of it is verified.
+/// Limit on one read of local records that may block, because all of it may be verified.
 const OLD_READ_BYTES: usize = 4 << 20;
 /// The position of the timestamp in a message of format 1.
 const LEGACY_TIMESTAMP_AT: usize = 18;
@@ -56,7 +56,7 @@ pub(crate) struct AcquiredSlice {
 /// The result of reading one share partition.
 pub(crate) enum ReadOutcome {
     Nothing,
-    /// The records are not recent, so the read must be repeated where it may block.
+    /// The records are not recent or not cached, so the read must be repeated where it may block.
     NeedsDisk,
     /// Only aborted, removed or delayed records were found. Others may follow.
     Skipped,
@@ -111,7 +111,7 @@ impl HostedShare {
             Ok(None) => 0,
             Ok(Some(Wanted { offsets, .. })) if self.partition.is_recent(offsets.start) => {
                 let visible = offsets.start..self.partition.readable_to(read.config.isolation);
-                let found = self.partition.read_range_as(true, visible, read.max_bytes, true, read.config.isolation);
+                let found = self.partition.read_range_as(false, visible, read.max_bytes, true, read.config.isolation);
                 found.map_or(read.max_bytes, |found| found.map_or(0, |found| found.slice.len))
             }
             _ => read.max_bytes,
@@ -125,20 +125,20 @@ impl HostedShare {
     pub(crate) fn acquire(self: &Arc<Self>, read: &mut ShareRead, may_block: bool) -> Result<ReadOutcome, ErrorCode> {
         while let Some(wanted) = self.offsets_to_read(read)? {
             let offsets = &wanted.offsets;
-            let is_recent = self.partition.is_recent(offsets.start);
-            if !may_block && !is_recent {
+            if !may_block && !self.partition.is_recent(offsets.start) {
                 return Ok(ReadOutcome::NeedsDisk);
             }
             let ShareRead { max_bytes, has_records, config: ShareGroupConfig { isolation, .. }, .. } = *read;
-            let local_bytes = if is_recent { max_bytes } else { max_bytes.min(OLD_READ_BYTES) };
+            let local_bytes = if may_block { max_bytes.min(OLD_READ_BYTES) } else { max_bytes };
             let visible = offsets.start..self.partition.readable_to(isolation);
             let found = match self.context.remote_for(&self.partition, offsets.start) {
                 Some(reader) => {
                     let reads = read.remote.get_or_insert_with(|| Box::new(RemoteReads::new(reader, max_bytes, 1)));
                     reads.read(&self.partition, offsets.start, REMOTE_READ_BYTES, max_bytes, !has_records, isolation)?
                 }
-                None => match self.partition.read_range_as(is_recent, visible, local_bytes, !has_records, isolation) {
+                None => match self.partition.read_range_as(may_block, visible, local_bytes, !has_records, isolation) {
                     Ok(found) => found,
+                    Err(LogError::NotCached) => return Ok(ReadOutcome::NeedsDisk),
                     // The local log start offset has just moved.
                     Err(LogError::OffsetOutOfRange { .. }) => return Ok(ReadOutcome::Skipped),
                     // The damage was logged when it was found.
@@ -147,7 +147,7 @@ impl HostedShare {
                 },
             };
             let Some(found) = found else { break };
-            let batches = self.scan(&found, &wanted)?;
+            let Some(batches) = self.scan(&found, &wanted, may_block)? else { return Ok(ReadOutcome::NeedsDisk) };
             let due_bytes = batches.iter().rfind(|batch| batch.due_ms.is_none()).map_or(0, |batch| batch.bytes.end);
             let now_ms = self.context.ticks_ms();
             let mut state = self.lock();
@@ -190,16 +190,24 @@ impl HostedShare {
         (left_ms > 0).then(|| self.context.ticks_ms() + left_ms.min(MAX_SLEEP_MS))
     }
 
-    fn scan(&self, found: &FetchedSlice, wanted: &Wanted) -> Result<Vec<LogBatch>, ErrorCode> {
+    /// `None` if that needs the disk, and must not block.
+    fn scan(&self, found: &FetchedSlice, wanted: &Wanted, may_block: bool) -> Result<Option<Vec<LogBatch>>, ErrorCode> {
         let offsets = &wanted.offsets;
-        match scan_headers(found, offsets, self.partition.high_watermark(), |header| self.due_ms(wanted, header)) {
+        let cached_only = (!may_block).then(|| CachedOnly::begin(Guess::Cached));
+        let scanned =
+            scan_headers(found, offsets, self.partition.high_watermark(), |header| self.due_ms(wanted, header));
+        if cached_only.is_some_and(CachedOnly::has_missed) {
+            return Ok(None);
+        }
+
+        match scanned {
             // A follower may have truncated the file.
             _ if !self.partition.is_leader() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Ok(batches) if batches.is_empty() => {
                 self.partition.repair().request_check(Check::Read(offsets.start, 0));
                 Err(self.read_error(&format!("the batch at offset {} has an invalid header", offsets.start), true))
             }
-            Ok(batches) => Ok(batches),
+            Ok(batches) => Ok(Some(batches)),
             Err(error) => {
                 let code = self.read_error(&error, false);
                 self.partition.read_failed(found.slice.segment, error);

@@ -62,8 +62,13 @@ pub(super) fn coarse_nanos() -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-pub(super) fn is_cached(file: &File, position: u64) -> bool {
-    preadv2(file, &mut [IoSliceMut::new(&mut [0])], position, ReadWriteFlags::NOWAIT).is_ok()
+#[inline]
+pub(super) fn read_cached(file: &File, buf: &mut [u8], position: u64) -> io::Result<usize> {
+    match retry_on_intr(|| preadv2(file, &mut [IoSliceMut::new(buf)], position, ReadWriteFlags::NOWAIT)) {
+        // The file system, the kernel or a sandbox does not offer it.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => Err(io::ErrorKind::Unsupported.into()),
+        read => Ok(read?),
+    }
 }
 
 /// Sends the range to `/dev/null`. That copies nothing, and Linux treats it as an ordinary read: it reads ahead into large pages,

@@ -38,8 +38,8 @@ pub(super) fn coarse_nanos() -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-pub(super) fn is_cached(_file: &File, _position: u64) -> bool {
-    false
+pub(super) fn read_cached(_file: &File, _buf: &mut [u8], _position: u64) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 pub(super) fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usize> {

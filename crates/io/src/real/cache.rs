@@ -18,6 +18,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::writeback::write_back;
 use crate::disk::{File, OpenMode, is_out_of_files};
+use crate::page_cache::{Pages, check_may_block};
 use crate::platform;
 
 /// Maximum number of cached descriptors, however high the process limit is.
@@ -170,6 +171,7 @@ pub(super) struct CachedFile {
     used: AtomicBool,
     /// Where the next [`write_back`] starts. It does not affect durability.
     written_back: AtomicU64,
+    pages: Pages,
     reopen_mode: OpenMode,
     id: u64,
     this: Weak<Self>,
@@ -177,6 +179,7 @@ pub(super) struct CachedFile {
 
 impl CachedFile {
     pub(super) fn open(path: &Path, mode: OpenMode) -> io::Result<Arc<Self>> {
+        check_may_block()?;
         let _lock = PathLock::new(|_| vec![path.into()]);
         let descriptor = Mutex::new(Some(open_descriptor(path, mode)?));
         let reopen_mode = if mode == OpenMode::Read { mode } else { OpenMode::Write };
@@ -185,7 +188,9 @@ impl CachedFile {
         registry.next_id += 1;
         let used = AtomicBool::new(true);
         let written_back = AtomicU64::new(0);
-        let file = Arc::new_cyclic(|this| Self { descriptor, used, written_back, reopen_mode, id, this: this.clone() });
+        let pages = Pages::default();
+        let file =
+            Arc::new_cyclic(|this| Self { descriptor, used, written_back, pages, reopen_mode, id, this: this.clone() });
         registry.set_path(id, Some(path));
         registry.open.insert(id, file.this.clone());
         Ok(file)
@@ -204,6 +209,7 @@ impl CachedFile {
 
     #[cold]
     fn reopen(&self) -> io::Result<Option<Arc<fs::File>>> {
+        check_may_block()?;
         let lock =
             PathLock::new(|registry| Vec::from_iter(registry.paths.get(&self.id).map(|it| Path::new(it).into())));
         let Some(path) = lock.0.first() else { return Ok(None) };
@@ -261,11 +267,17 @@ impl Drop for CachedFile {
 
 impl File for CachedFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        self.os_file()?.read_at(buf, position)
+        self.pages.read_at(&*self.os_file()?, buf, position)
+    }
+
+    fn check_cached(&self, bytes: Range<u64>) -> io::Result<()> {
+        self.pages.check(&*self.os_file()?, bytes)
     }
 
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.os_file()?.write_vectored_at(bufs, position)
+        self.os_file()?.write_vectored_at(bufs, position)?;
+        self.pages.written(position..position + bufs.iter().map(|buf| buf.len() as u64).sum::<u64>());
+        Ok(())
     }
 
     fn skip_hole(&self, position: u64) -> io::Result<Option<u64>> {

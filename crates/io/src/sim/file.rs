@@ -81,6 +81,9 @@ enum Outcome {
 impl File for SimFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let mut state = self.disk.state.lock();
+        if state.is_evicted {
+            crate::page_cache::check_may_block()?;
+        }
         self.disk.wait_while_held(&mut state, StepKind::Read, &self.path);
         state.check_power()?;
         if state.generation != self.generation {

@@ -35,7 +35,7 @@ pub struct Slice {
     pub len: usize,
     /// Base offset of the segment.
     pub segment: Offset,
-    /// The bytes may not be in the page cache.
+    /// The bytes are not recent, and so count as uncached where the kernel cannot tell.
     pub cold: bool,
     /// Records that are unexpectedly missing before the first batch.
     pub missing: Option<Box<MissingRecords>>,
@@ -92,7 +92,7 @@ impl Log {
         read.slice(offset, max_bytes, end_offset, at_least_one_batch)
     }
 
-    /// The first recently appended offset. Data and index entries from here on are in memory, barring memory pressure.
+    /// The first recently appended offset. The batches from here on were verified on arrival, and are probably cached.
     /// At or past the log end offset if nothing is recent.
     ///
     /// An empty batch that was mirrored or replicated is never recent, so a read from memory need not look for one.

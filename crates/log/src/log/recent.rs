@@ -1,5 +1,5 @@
 //! Caches the positions of recent appends and reads, so that tailing and sequential readers need no index lookup or
-//! disk read. Also tracks, by bytes and by time, which offsets are assumed to be in the page cache.
+//! disk read. Also tracks, by bytes and by time, which offsets are recent: their batches need no new check.
 
 use std::collections::VecDeque;
 

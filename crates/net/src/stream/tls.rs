@@ -17,7 +17,7 @@ use super::Stream;
 use crate::round::yield_turn;
 
 /// Maximum plaintext per read and per send.
-const CHUNK_BYTES: usize = 256 << 10;
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 /// Minimum ciphertext that a read asks for.
 const MIN_READ_BYTES: usize = 4 << 10;
 /// Limit on the records of an incomplete handshake message. It also covers the overhead of a chunk's records.
@@ -90,6 +90,10 @@ impl TlsStream {
     /// Whether the server has records to send.
     pub(crate) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
+    }
+
+    pub(super) fn unsent_capacity(&self) -> usize {
+        self.unsent.capacity()
     }
 
     /// Does the public-key operations for the received part of the handshake, without I/O.

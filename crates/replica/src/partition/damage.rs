@@ -134,6 +134,9 @@ impl RepairView<'_> {
     /// Reports the error of a read from `offset`, and returns the one for the reader.
     #[cold]
     pub(super) fn read_error(self, offset: Offset, error: LogError) -> LogError {
+        if matches!(error, LogError::NotCached) {
+            return error;
+        }
         self.partition.note_error(&error);
 
         // The reader retries until the range is left to the remote tier.

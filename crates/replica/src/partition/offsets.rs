@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use milena_log::Log;
 use milena_types::{AtomicOffset, Offset};
 
-use super::Partition;
+use super::{Interest, Partition};
 
 /// The readers' copy of a partition's offsets.
 pub(super) struct PublishedOffsets {
@@ -41,7 +41,7 @@ impl PublishedOffsets {
         self.written_to.load(Ordering::Acquire)
     }
 
-    /// Reads from this offset on are served from memory.
+    /// Reads from this offset on need no check.
     #[inline]
     pub(super) fn recent_from(&self) -> Offset {
         self.recent_from.load(Ordering::Relaxed)
@@ -88,10 +88,16 @@ impl Partition {
 
     /// Publishes both start offsets, and the last stable offset, which is never below the first. The log must be locked.
     pub(crate) fn publish_log_start(&self, log: &mut Log) {
+        let before = [self.last_stable_offset(), self.log_start_offset()];
         self.offsets.last_stable_offset.store(log.last_stable_offset(self.high_watermark()), Ordering::Release);
         self.offsets.log_start.store(log.log_start_offset(), Ordering::Release);
         self.offsets.local_log_start.store(log.local_log_start_offset(), Ordering::Release);
         self.assert_invariants(log);
+
+        // A consumer's parked partition is not read again until it is woken, whatever has moved these offsets.
+        if before != [self.last_stable_offset(), self.log_start_offset()] {
+            self.waiters.wake_for(Interest::Commit);
+        }
     }
 
     /// Records that the log up to `written_to` waits for no fsync, and advances the high watermark towards it as far as

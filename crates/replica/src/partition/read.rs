@@ -1,13 +1,15 @@
 //! Locates the records for a read. Lookups that may touch the disk run on a view of the log, without its lock. A view
 //! does not have all segments, so a miss falls back to the log.
 //!
-//! Recent records were verified on arrival, and are still in memory. Any others are verified before they are returned.
+//! Recent records were verified on arrival, and are located in the page cache. Any others, and those whose lookup needs
+//! the disk after all, are verified before they are returned.
 
 #[cfg(test)]
 mod tests;
 
 use std::ops::Range;
 
+use milena_io::{CachedOnly, Guess};
 use milena_log::{AbortedTxn, Log, LogError, LogView, Slice, TailBudget};
 use milena_types::Offset;
 use parking_lot::MutexGuard;
@@ -67,6 +69,22 @@ impl ReadParams {
         Ok(Some(FetchedSlice { slice, aborted }))
     }
 
+    /// Locates recent records. No read waits for the disk, so the lock is held only briefly.
+    #[inline(always)]
+    fn find_cached(&self, partition: &Partition) -> Result<Option<FetchedSlice>, LogError> {
+        let cached_only = CachedOnly::begin(Guess::Cached);
+        let found = self.find_in(&*partition.log.lock(), Log::read, Log::aborted_transactions);
+        if cached_only.has_missed() { Err(LogError::NotCached) } else { found }
+    }
+
+    /// Locates any records.
+    fn find(&self, partition: &Partition) -> Result<Option<FetchedSlice>, LogError> {
+        match partition.is_recent(self.offset).then(|| self.find_cached(partition)) {
+            None | Some(Err(LogError::NotCached)) => self.find_verified(partition),
+            Some(found) => found,
+        }
+    }
+
     /// Locates records that are not recent, and verifies them.
     #[inline(never)]
     fn find_verified(mut self, partition: &Partition) -> Result<Option<FetchedSlice>, LogError> {
@@ -115,7 +133,7 @@ impl ReadParams {
 
 impl Partition {
     /// Locates the records from `offset` on that are visible under `isolation`; `None` when there are none. Unless they
-    /// are [recent](Self::is_recent), this verifies them and blocks on disk I/O, without the log's lock. They end
+    /// are [recent](Self::is_recent) and cached, this verifies them and blocks on disk I/O, without the log's lock. They end
     /// before any damage.
     ///
     /// # Errors
@@ -144,17 +162,17 @@ impl Partition {
         at_least_one: bool,
         isolation: Isolation,
     ) -> Result<Option<FetchedSlice>, LogError> {
-        self.read_range_as(self.is_recent(offsets.start), offsets, max_bytes, at_least_one, isolation)
+        self.read_range_as(true, offsets, max_bytes, at_least_one, isolation)
     }
 
-    /// As [`read_range`](Self::read_range), with the caller's result of [`is_recent`](Self::is_recent). A network thread
-    /// has relied on that, and must not verify records that have aged since.
+    /// As [`read_range`](Self::read_range) if it `may_block`. Otherwise the caller has found the records
+    /// [recent](Self::is_recent), and they are not verified even if they have aged since.
     ///
     /// # Errors
-    /// The same.
+    /// The same, and [`LogError::NotCached`] unless it `may_block`.
     pub fn read_range_as(
         &self,
-        is_recent: bool,
+        may_block: bool,
         Range { start: offset, end }: Range<Offset>,
         max_bytes: usize,
         at_least_one: bool,
@@ -165,7 +183,8 @@ impl Partition {
         let end = repair.readable_end(offset, end, isolation)?;
 
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
-        let mut found = self.find(&params, is_recent).map_err(|error| repair.read_error(offset, error))?;
+        let found = if may_block { params.find(self) } else { params.find_cached(self) };
+        let mut found = found.map_err(|error| repair.read_error(offset, error))?;
 
         // The read has skipped offsets. Unless compaction explains the gap, the log may be damaged.
         if let Some(FetchedSlice { slice, .. }) = &mut found
@@ -187,14 +206,6 @@ impl Partition {
         Ok(found)
     }
 
-    fn find(&self, params: &ReadParams, is_recent: bool) -> Result<Option<FetchedSlice>, LogError> {
-        // Recent records are located in memory, so the lock is held only briefly.
-        if is_recent {
-            return params.find_in(&*self.log.lock(), Log::read, Log::aborted_transactions);
-        }
-        params.find_verified(self)
-    }
-
     /// Locates the records from `offset` up to `end` (exclusive), committed or not; `None` when there are none. May
     /// block on disk I/O, without the log's lock.
     ///
@@ -204,8 +215,7 @@ impl Partition {
         let isolation = Isolation::LogEnd;
         let end = self.repair().readable_end(offset, end, isolation)?;
 
-        let found =
-            self.find(&ReadParams { offset, max_bytes, end, at_least_one: true, isolation }, self.is_recent(offset))?;
+        let found = ReadParams { offset, max_bytes, end, at_least_one: true, isolation }.find(self)?;
         Ok(found.map(|found| found.slice))
     }
 
@@ -257,7 +267,7 @@ impl Partition {
         self.is_remote(self.local_log_start_offset() - 1)
     }
 
-    /// Whether a read from `offset` is served from memory alone.
+    /// Whether a read from `offset` needs no check, and so may be tried in the page cache.
     #[inline]
     pub fn is_recent(&self, offset: Offset) -> bool {
         let old = self.local_log_start_offset()..self.offsets.recent_from().min(self.log_end_offset());

@@ -8,6 +8,9 @@ use rustc_hash::FxHashMap;
 
 use super::signal::Signal;
 
+/// A list of waiters keeps the memory for this many, so that those who come and go cause no reallocation.
+const KEPT_CAPACITY: usize = 16;
+
 /// The change that a waiter is interested in. Every waiter is also woken by a change of the role, the ISR or the log
 /// start offset, and by the partition's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +89,11 @@ impl Waiters {
         let mut waiting = list.waiting.lock();
         waiting.by_id.remove(&id);
         list.count.store(waiting.by_id.len(), Ordering::Relaxed);
+
+        // A waiter's memory is counted only until it leaves.
+        if waiting.by_id.capacity() > KEPT_CAPACITY + 4 * waiting.by_id.len() {
+            waiting.by_id.shrink_to_fit();
+        }
     }
 
     /// Adds the kind and the [waker](Signal::waker_id) of each request that waits to `found`.

@@ -3,7 +3,7 @@
 //! watermark of the replica.
 //!
 //! A fetch reads each partition's offsets without its lock, returns file ranges rather than bytes, and waits only on
-//! the partitions that it names. Records that are not recent are read on another thread, so that the reactor does not
+//! the partitions that it names. Records that are not recent or not cached are read on another thread, so that the reactor does not
 //! block on the disk. A follower's fetch also reports its progress, and reads up to the log end.
 //!
 //! [`serve`] takes a request through these steps:
@@ -13,8 +13,9 @@
 //! 3. `read` finds a file range for each partition. A follower in another rack may get pointers instead (`relay`).
 //!    A consumer gets a mirror's copy without its empty batches.
 //! 4. `wait` repeats the read until there is enough data. `remote` takes over for offsets in tiered storage.
-//! 5. `reply` encodes the response, and records in the session what the client now knows.
+//! 5. `reply` encodes the response, and records in the session what the client now knows. Idle partitions are then parked.
 
+mod consumer;
 mod context;
 mod follower;
 mod read;
@@ -32,13 +33,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::TryFutureExt;
 use milena_api::{Api, Call, Cost, Handler, ListenerKind, MAX_INLINE_ITEMS, Pool, RequestError};
 use milena_io::Clock;
 use milena_isr::ReplicationQuota;
 use milena_log::TailBudget;
+use milena_memory::{Lease, Share, Use};
 use milena_metrics::{Collector, Exposition};
-use milena_net::{Pipelining, Replies, Reply};
+use milena_net::Replies;
 use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
@@ -46,6 +47,7 @@ use crate::failover::Failover;
 use crate::guarded::{GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::services::{Readers, RemoteReader, guarded_state};
 use crate::isr_changes::IsrChanges;
+use crate::request_threads::ReplicaReaders;
 use context::{Fetch, SessionUse};
 use sessions::FetchSessions;
 
@@ -62,8 +64,6 @@ pub(in crate::handlers) const API: Api<Arc<FetchState>> = Api::per_resource(
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
 /// The usual size of a partition in a request.
 const PARTITION_BYTES: usize = 32;
-/// The memory for the tail caches of all logs.
-const MAX_TAIL_CACHE_BYTES: usize = 8 << 20;
 
 /// What fetches use.
 pub(in crate::handlers) struct FetchState {
@@ -71,40 +71,60 @@ pub(in crate::handlers) struct FetchState {
     metadata: GuardedMetadata,
     sessions: FetchSessions,
     tail_budget: TailBudget,
+    /// The memory that the tail caches divide.
+    _tail_memory: Lease,
+    responses: Share,
     isr_changes: Arc<IsrChanges>,
     failover: Arc<Failover>,
     /// `leader.replication.throttled.rate`.
     quota: ReplicationQuota,
     clock: Arc<dyn Clock>,
     readers: ThreadPool,
+    replica_readers: ThreadPool,
     remote: RemoteReader,
 }
 
-type Components =
-    (GuardedReplicas, GuardedMetadata, (Arc<IsrChanges>, Arc<Failover>), (Readers, RemoteReader), GuardedEnv);
+type Components = (
+    GuardedReplicas,
+    GuardedMetadata,
+    (Arc<IsrChanges>, Arc<Failover>),
+    (Readers, ReplicaReaders, RemoteReader),
+    GuardedEnv,
+);
 
 guarded_state!(FetchState, Components);
 
 impl FetchState {
-    fn new((replicas, metadata, (isr_changes, failover), (Readers(readers), remote), env): Components) -> Arc<Self> {
+    fn new((replicas, metadata, (isr_changes, failover), threads, env): Components) -> Arc<Self> {
+        let (Readers(readers), ReplicaReaders(replica_readers), remote) = threads;
         let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
-        let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.random_seed());
+        let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.memory(Use::FetchSessions), env.random_seed());
         let quota = ReplicationQuota::default();
         let clock = env.clock();
-        let tail_budget = TailBudget::new(MAX_TAIL_CACHE_BYTES);
+
+        let mut tail_memory = env.memory(Use::Caches).empty();
+        tail_memory.resize(tail_memory.share().limit() / 2);
 
         env.register(Self {
             replicas,
             metadata,
             sessions,
-            tail_budget,
+            tail_budget: TailBudget::new(tail_memory.bytes()),
+            _tail_memory: tail_memory,
+            responses: env.memory(Use::Responses).clone(),
             isr_changes,
             failover,
             quota,
             clock,
             readers,
+            replica_readers,
             remote,
         })
+    }
+
+    /// The threads that read from the disk for a fetch.
+    fn readers_for(&self, fetch: &Fetch) -> &ThreadPool {
+        if fetch.is_consumer() { &self.readers } else { &self.replica_readers }
     }
 }
 
@@ -127,7 +147,7 @@ fn cost(call: &Call<'_>, state: &Arc<FetchState>) -> usize {
     if state.sessions.largest() <= MAX_INLINE_ITEMS {
         return named;
     }
-    named.max(context::session_id(call).map_or(0, |id| state.sessions.unparked_count(id)))
+    named.max(context::peek_session(call).map_or(0, |[id, epoch]| state.sessions.visited_count(id, epoch)))
 }
 
 /// Serves one request. The response is deferred if there is not enough data yet or the read needs the disk.
@@ -137,7 +157,7 @@ fn cost(call: &Call<'_>, state: &Arc<FetchState>) -> usize {
 fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let fetch = open(call, state)?;
     if fetch.follower.is_none() && matches!(fetch.session, SessionUse::Incremental { .. }) {
-        // A small request reads all partitions of its session. A follower sends one request at a time.
+        // A small request reads all partitions of its session that are not parked. A follower sends one request at a time.
         replies.charge(fetch.partitions.lock().slots().len());
     }
     if fetch.has_invalid_isolation() {
@@ -153,10 +173,7 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
         }
     }
 
-    // The async block of `later` would double the size of this future, which is moved several times.
-    let reply = wait::respond_later(fetch, Arc::clone(state)).unwrap_or_else(|error| Reply::close(error.to_string()));
-    replies.later(reply, Pipelining::Hold);
-    Ok(())
+    wait::defer(fetch, state, replies)
 }
 
 /// Decodes a request, and records a follower's progress.

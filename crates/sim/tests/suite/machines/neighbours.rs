@@ -18,7 +18,7 @@ use milena_sim::ClientHost;
 
 use super::*;
 
-const POOLS: [&str; 6] = ["shard", "admin", "request", "fetch", "worker", "compressor"];
+const POOLS: [&str; 7] = ["shard", "admin", "request", "fetch", "replication", "worker", "compressor"];
 /// A timer would borrow its shard's engine.
 const NO_TIMERS: &str = "transaction.abort.timed.out.transaction.cleanup.interval.ms=3600000";
 /// Groups of different partitions, if `__consumer_offsets` has two.
@@ -279,6 +279,20 @@ fn wide_and_large_requests_run_in_their_own_pools() {
             cluster.sim.join(host);
             cluster.suspend(node, &[pool], true);
         }
+    });
+}
+
+#[test]
+#[ignore = "long; `cargo xtask test` runs it"]
+fn a_followers_wide_fetch_passes_the_busy_pool_of_consumers() {
+    on_three(NO_TIMERS, |cluster| {
+        let [leader, follower, _] = cluster.brokers();
+        cluster.suspend(leader, &["fetch"], true);
+        cluster.create_wide("wide", 1100, &[leader, follower], &[]);
+
+        cluster.ask(leader, async |link| link.produce("wide", 1100, 1).await);
+        let pools = cluster.sim.pools(leader);
+        assert_eq!((pools.jobs("fetch"), pools.jobs("replication") > 0), (0, true));
     });
 }
 

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use milena_acl::Operation;
 use milena_log::EpochEnd;
+use milena_memory::Share;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
 use milena_remote::read::RemoteReads;
@@ -13,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::FetchState;
 use super::follower::Follower;
-use super::sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
+use super::sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, Terms, TopicKey, TopicName};
 use crate::guarded::{GuardedMetadata, GuardedTopics};
 use milena_api::request_log::LoggedRequest;
 use milena_api::{Call, Header, RequestError, Session};
@@ -77,6 +78,8 @@ pub(super) struct Fetch {
     pub allows_follower: bool,
     /// The brokers that the consumer would rather read from.
     pub closer_brokers: Vec<BrokerId>,
+    /// The version of the ACLs before they were asked, if they can deny a topic.
+    pub acls_version: Option<u64>,
     /// The connection that the request came in on.
     pub client: Arc<Session>,
     /// The throttle time of the request quota; `None` if quotas do not apply.
@@ -87,6 +90,8 @@ pub(super) struct Fetch {
     pub session: SessionUse,
     /// How the request reads tiered storage.
     pub remote: RemoteUse,
+    /// The memory for copies of a mirror's records. It is set for a read from the disk, which alone makes them.
+    pub copies: Option<Share>,
 }
 
 impl Fetch {
@@ -139,6 +144,17 @@ impl Fetch {
     /// one.
     pub(super) fn hides_empty_batches(&self) -> bool {
         self.is_consumer() && self.client.software.get().is_none_or(|[name, _]| &**name != OWN_SOFTWARE)
+    }
+
+    /// What the request's results depend on, apart from its partitions.
+    pub(super) fn terms(&self) -> Terms {
+        Terms {
+            follower: self.follower.map(|follower| follower.id),
+            isolation: self.isolation,
+            allows_follower: self.allows_follower,
+            closer_brokers: self.closer_brokers.clone(),
+            acls: self.acls_version.map(|version| (version, self.client.peer.remote.ip())),
+        }
     }
 
     /// Limits a consumer's response to what its quota can admit. Followers have no quotas.
@@ -202,15 +218,16 @@ impl RemoteUse {
 /// A requested topic, and the hosted topic that it resolves to.
 type RequestedTopic<'r> = (&'r FetchTopic<'r>, Result<&'r Arc<HostedTopic>, ErrorCode>);
 
-/// The session id of a request, which is read without decoding the rest.
-pub(super) fn session_id(call: &Call<'_>) -> Option<i32> {
+/// The session id and epoch of a request, which are read without decoding the rest.
+pub(super) fn peek_session(call: &Call<'_>) -> Option<[i32; 2]> {
     // The replica id precedes the wait, the two limits on bytes and the isolation level.
     let position = match call.header.version {
         ..FIRST_SESSION_VERSION => return None,
         FIRST_SESSION_VERSION..FIRST_REPLICA_STATE_VERSION => 17,
         FIRST_REPLICA_STATE_VERSION.. => 13,
     };
-    call.body.get(position..)?.first_chunk().copied().map(i32::from_be_bytes)
+    let int = |at: usize| call.body.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
+    Some([int(position)?, int(position + size_of::<i32>())?])
 }
 
 /// Decodes a request and opens its session.
@@ -236,6 +253,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
         state.replicas.for_follower(broker.as_ref())
     };
 
+    let acls_version = if topics.is_restricted() { caller.acls_version() } else { None };
     let (partitions, session) = open_session(&mut request, call, &topics, &state.sessions);
 
     let max_bytes = request.max_bytes.min(config.fetch_max_bytes()).min(MAX_BYTES);
@@ -262,13 +280,18 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -
         } else {
             Vec::new()
         },
+        acls_version,
         client: Arc::clone(call.session),
         throttle_ms: call.header.throttle_ms,
         partitions,
         session,
         remote: RemoteUse::Unprepared,
+        copies: None,
     };
 
+    if let SessionUse::Incremental { .. } = fetch.session {
+        review_session(&mut fetch, &topics);
+    }
     if fetch.throttle_ms.is_some() {
         fetch.apply_quota();
     }
@@ -329,12 +352,13 @@ fn open_session(
         return full(if epoch == INITIAL_EPOCH && may_be_cached { SessionUse::Begin } else { SessionUse::None });
     }
 
-    match sessions.resume(id, client, topics, epoch, by_id, Instant::now()) {
+    match sessions.resume(id, client, epoch, by_id, Instant::now()) {
         Ok(partitions) if unknown > 0 && unknown + cached_unknown_bytes(&partitions) > MAX_UNKNOWN_BYTES => {
             sessions.end(id);
             (Arc::default(), SessionUse::Rejected(ErrorCode::FETCH_SESSION_ID_NOT_FOUND))
         }
-        Ok(partitions) => match apply_incremental_fetch(&partitions, request, &requested, by_id, topics, sessions) {
+        Ok(partitions) => match apply_incremental_fetch(&partitions, request, &requested, by_id, sessions) {
+            Some(rejected @ SessionUse::Rejected(_)) => (Arc::default(), rejected),
             Some(session) => (partitions, session),
             None => full(SessionUse::None),
         },
@@ -356,18 +380,17 @@ fn cached_unknown_bytes(partitions: &Mutex<FetchPartitions>) -> usize {
 }
 
 /// Applies an incremental request to its session. If no partitions remain, the session is closed and the request is
-/// served without one.
+/// served without one. So it is if it outgrows the memory of sessions, and the request is rejected.
 fn apply_incremental_fetch(
     partitions: &Mutex<FetchPartitions>,
     request: &FetchRequest<'_>,
     requested: &[RequestedTopic<'_>],
     by_id: bool,
-    topics: &GuardedTopics<'_>,
     sessions: &FetchSessions,
 ) -> Option<SessionUse> {
     let mut partitions = partitions.lock();
     let size = partitions.len();
-    partitions.unpark_woken();
+    partitions.unpark_woken(usize::MAX);
     add(&mut partitions, requested, by_id);
     let forgotten = request.forgotten_topics_data.iter();
     partitions
@@ -377,14 +400,28 @@ fn apply_incremental_fetch(
         sessions.end(request.session_id);
         return None;
     }
-    if partitions.len() != size {
-        sessions.resized(request.session_id, partitions.len());
-    }
-
-    for slot in partitions.slots() {
-        refresh(slot, by_id, topics);
+    let is_resized = partitions.len() != size || !request.forgotten_topics_data.is_empty();
+    if is_resized && !sessions.resize(request.session_id, partitions.size(), Instant::now()) {
+        sessions.end(request.session_id);
+        return Some(SessionUse::Rejected(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     }
     Some(SessionUse::Incremental { id: request.session_id, request: partitions.begin_request() })
+}
+
+/// Checks the partitions of a continued session again: the ACLs or the topics may have changed since they were resolved.
+fn review_session(fetch: &mut Fetch, topics: &GuardedTopics<'_>) {
+    let mut partitions = fetch.partitions.lock();
+    if partitions.has_parked() && !partitions.apply_terms(&fetch.terms()) {
+        // The next request returns them to the slots, so it should come soon.
+        fetch.max_wait = Duration::ZERO;
+    }
+
+    if topics.is_restricted() {
+        partitions.authorize_again(topics);
+    }
+    for slot in partitions.slots() {
+        refresh(slot, fetch.version >= FIRST_TOPIC_ID_VERSION, topics);
+    }
 }
 
 fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {

@@ -200,8 +200,7 @@ pub(super) fn note_response(
     let mut throttled_bytes = 0;
     for (slot, read) in slots.iter_mut().zip(reads) {
         bytes += read.len();
-        let is_empty = !read.has_records() && read.error == ErrorCode::NONE && !read.is_redirected();
-        slot.idle_rounds = if is_empty { slot.idle_rounds.saturating_add(1) } else { 0 };
+        slot.count_round(read.is_empty());
         if read.partition.as_ref().is_some_and(|partition| is_listed_as_throttled(partition, state)) {
             throttled_bytes += read.len() as u64;
         }
@@ -226,10 +225,10 @@ pub(super) fn note_response(
 }
 
 /// Parks the idle partitions of a follower's session after a response.
-pub(super) fn park_idle(follower: Follower, partitions: &mut FetchPartitions) {
+pub(super) fn park_idle(fetch: &Fetch, partitions: &mut FetchPartitions) {
     let is_new = partitions.newest_request() < u64::from(IDLE_ROUNDS);
     let rounds = if is_new { NEW_SESSION_IDLE_ROUNDS } else { IDLE_ROUNDS };
-    partitions.park(follower.id, |slot| is_idle(slot, rounds));
+    partitions.park(|| fetch.terms(), |slot| is_idle(slot, rounds));
 }
 
 /// Whether the follower knows all there is to know of a partition until its waiters are woken.

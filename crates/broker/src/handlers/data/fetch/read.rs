@@ -6,6 +6,7 @@ use milena_log::{AbortedTxn, EpochEnd, LogError, Slice};
 use milena_protocol::messages::fetch_response::RelayPointer;
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
+use milena_replica::buffer::leased;
 use milena_replica::fetcher::RelayMode;
 use milena_types::{BrokerId, Offset, Route};
 
@@ -38,6 +39,8 @@ pub(super) struct PartitionRead {
     pub aborted: Vec<AbortedTxn>,
     /// The partition does not exist. This is known without reading, and does not end the wait.
     pub unknown: bool,
+    /// The lookup needs the disk, and must not block.
+    pub is_uncached: bool,
     /// The route of the records, if the relay has chosen it.
     pub route: Option<Route>,
 }
@@ -57,6 +60,7 @@ impl PartitionRead {
             partition: None,
             aborted: Vec::new(),
             unknown,
+            is_uncached: false,
             route: None,
         }
     }
@@ -85,6 +89,12 @@ impl PartitionRead {
         self.slice.is_some() || self.route == Some(Route::Store)
     }
 
+    /// Whether it has nothing but offsets for the client.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        !self.has_records() && self.error == ErrorCode::NONE && !self.is_redirected()
+    }
+
     /// Bytes of records.
     pub(super) fn len(&self) -> usize {
         self.slice.as_ref().map_or(0, |slice| slice.len)
@@ -94,7 +104,7 @@ impl PartitionRead {
 /// Whether a read may block on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadSource {
-    /// Only recent records. Returns immediately.
+    /// Only recent records that are cached. Returns immediately.
     Memory,
     /// Any records. May block on the disk.
     Disk,
@@ -179,7 +189,7 @@ fn has_nothing(slot: &Slot, fetch: &Fetch, isolation: Isolation) -> bool {
 /// Reads all partitions within the limits of the request.
 pub(super) fn read(fetch: &Fetch, source: ReadSource) -> Read {
     let mut partitions = fetch.partitions.lock();
-    let has_parked = partitions.len() > partitions.slots().len();
+    let has_parked = partitions.has_parked();
     let mut read = match source {
         ReadSource::Memory => read_slots(partitions.slots(), fetch, source),
         ReadSource::Disk => {
@@ -228,6 +238,7 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
             read.ends_wait |= read_relayed(part, slot, fetch, limit, &mut read.pointers);
         }
 
+        read.wants_disk |= part.is_uncached;
         read.nothing_to_wait_for &= part.unknown;
         if part.error != ErrorCode::NONE {
             read.ends_wait |= !part.unknown;
@@ -303,6 +314,18 @@ fn read_slot(read: &mut PartitionRead, slot: &Slot, fetch: &Fetch, limit: ReadLi
     }
 }
 
+/// Checks that this replica may serve the fetch.
+#[inline(always)]
+pub(super) fn check_serves(partition: &Partition, slot: &Slot, fetch: &Fetch) -> Result<(), ErrorCode> {
+    match slot.epochs().current {
+        current if !fetch.allows_follower => partition.check_leader(current),
+        // The replica looks like a follower, but its offsets may be those of a lost log.
+        _ if partition.tiering().awaits_remote_check() && !fetch.is_repair => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        Some(current) => partition.check_leader_epoch(current),
+        None => Ok(()),
+    }
+}
+
 /// Checks that this replica may serve the fetch, and then reads its offsets and records.
 fn read_partition(
     read: &mut PartitionRead,
@@ -311,16 +334,7 @@ fn read_partition(
     fetch: &Fetch,
     limit: ReadLimit,
 ) -> Result<(), ErrorCode> {
-    let epochs = slot.epochs();
-    match epochs.current {
-        current if !fetch.allows_follower => partition.check_leader(current)?,
-        // The replica looks like a follower, but its offsets may be those of a lost log.
-        _ if partition.tiering().awaits_remote_check() && !fetch.is_repair => {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        }
-        Some(current) => partition.check_leader_epoch(current)?,
-        None => {}
-    }
+    check_serves(partition, slot, fetch)?;
     if let Some(error) = slot.follower_error {
         return Err(error);
     }
@@ -333,7 +347,7 @@ fn read_partition(
     if !fetch.closer_brokers.is_empty() {
         read.preferred_replica = partition.preferred_read_replica(&fetch.closer_brokers, slot.offset);
     }
-    if let Some(last_fetched) = epochs.last_fetched.filter(|_| slot.offset >= partition.log_start_offset()) {
+    if let Some(last_fetched) = slot.epochs().last_fetched.filter(|_| slot.offset >= partition.log_start_offset()) {
         read.diverging = fetch.diverging_epoch(partition, last_fetched, slot.offset)?;
     }
     if read.is_redirected() {
@@ -390,13 +404,14 @@ fn read_records(
         return Ok(());
     }
 
-    let is_recent = limit.source == ReadSource::Memory || partition.is_recent(slot.offset);
-    match partition.read_range_as(is_recent, slot.offset..end, max_bytes, limit.at_least_one, fetch.isolation()) {
+    let may_block = limit.source == ReadSource::Disk;
+    match partition.read_range_as(may_block, slot.offset..end, max_bytes, limit.at_least_one, fetch.isolation()) {
         // An empty batch is never recent.
         Ok(Some(found)) if found.slice.cold && is_filtered(partition, fetch) => {
             return read_filtered(read, partition, slot, fetch, limit);
         }
         Ok(found) => read.set_records(partition, found),
+        Err(LogError::NotCached) => read.is_uncached = true,
         // The local segment may just have been deleted.
         Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, limit),
         Err(error) => return Err(code_of(partition, fetch, &error)),
@@ -422,7 +437,23 @@ fn read_filtered(
     let max_bytes = usize::try_from(i64::from(slot.max_bytes).min(limit.bytes_left)).unwrap_or(0);
 
     let offsets = slot.offset..partition.readable_to(fetch.isolation());
-    match partition.mirror().read_for_consumer(offsets, max_bytes, limit.at_least_one, fetch.isolation()) {
+    let find = |max_bytes| {
+        partition.mirror().read_for_consumer(offsets.clone(), max_bytes, limit.at_least_one, fetch.isolation())
+    };
+
+    let mut found = find(max_bytes);
+    if let Ok(Some(FetchedSlice { slice, .. })) = &mut found
+        && slice.file.in_memory(0).is_some()
+        && let Some(copies) = &fetch.copies
+    {
+        match copies.try_take(slice.len).ok().filter(|_| milena_net::free_for_copies(copies) > 0) {
+            Some(lease) => slice.file = leased(Arc::clone(&slice.file), lease),
+            // A single batch needs no copy.
+            None => found = find(1),
+        }
+    }
+
+    match found {
         Ok(found) => read.set_records(partition, found),
         Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, limit),
         Err(error) => return Err(code_of(partition, fetch, &error)),
@@ -543,6 +574,25 @@ mod tests {
             let slice = read.partitions[0].slice.as_ref().unwrap();
             assert_eq!((slice.cold, slice.position > 0), (is_far, offset > 1));
         }
+    }
+
+    #[test]
+    fn recent_records_that_were_evicted_are_neither_located_nor_copied_on_a_reactor() {
+        let disk = Arc::new(SimDisk::new(0));
+        let partition = only(&topic_on(&disk, &[&[&[1, 2]]]));
+        disk.evict();
+        let reads = disk.reads();
+
+        // The position of a batch is known, but an offset within it needs a lookup.
+        let (known, looked_up) = (fetch(&partition, 0), fetch(&partition, 1));
+        assert!(read(&looked_up, ReadSource::Memory).wants_disk);
+        let mut found = read(&known, ReadSource::Memory);
+        assert!(found.is_complete(&known));
+        let state = super::super::tests::state(Replicas::default(), &[]);
+        reply::respond(&known, &mut found, &state, &mut Outgoing::new()).unwrap();
+        assert_eq!((found.partitions[0].error, disk.reads()), (ErrorCode::NONE, reads));
+
+        assert!(read(&looked_up, ReadSource::Disk).has_records());
     }
 
     #[test]

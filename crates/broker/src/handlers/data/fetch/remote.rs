@@ -1,6 +1,7 @@
 //! A Fetch with offsets that are only in tiered storage. It waits for them for `remote.fetch.max.wait.ms` instead of its own
 //! time (KIP-1018), but not at the expense of its local records.
 
+use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 use super::context::{Fetch, RemoteUse};
 use super::read::{Read, ReadSource, read};
 use super::sessions::Slot;
+use super::wait::{ParkedWait, join};
 use super::{FetchState, reply};
 use crate::purgatory::Waiting;
 
@@ -44,15 +46,17 @@ pub(super) async fn respond_later(
     mut fetch: Fetch,
     state: Arc<FetchState>,
     mut waiting: Waiting,
-    deadline: Instant,
+    parked: ParkedWait,
+    mut deadline: Instant,
 ) -> Result<Reply, RequestError> {
     loop {
         let read = read_anew(&fetch, ReadSource::Memory);
         let step;
         if read.wants_disk {
             let shared = Arc::clone(&state);
+            let readers = state.readers_for(&fetch);
             let job = move || (try_respond(&fetch, read_anew(&fetch, ReadSource::Disk), &shared, deadline), fetch);
-            (step, fetch) = state.readers.call(job).await.ok_or(RequestError::Abandoned)?;
+            (step, fetch) = readers.call(job).await.ok_or(RequestError::Abandoned)?;
         } else {
             step = try_respond(&fetch, read, &state, deadline);
         }
@@ -65,6 +69,12 @@ pub(super) async fn respond_later(
         tokio::select! {
             biased;
             Some(()) = futures_util::future::OptionFuture::from(progress) => {}
+            are_all_back = poll_fn(|cx| parked.poll(cx)) => {
+                waiting = join(&fetch);
+                if !are_all_back {
+                    deadline = Instant::now();
+                }
+            }
             _ = waiting.changed_before(until) => {}
         }
     }

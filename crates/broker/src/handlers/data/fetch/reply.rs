@@ -1,18 +1,18 @@
 //! Builds Fetch responses. Small slices of records are copied into the response buffer. Larger ones are sent from the
-//! file to the socket.
+//! file to the socket, and so are those that are not cached, or for which the memory of responses has no room.
 
 use milena_acl::Operation;
 use milena_types::BrokerId;
 use std::borrow::Cow;
 use std::cell::Cell;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-use milena_io::FileExt;
+use milena_io::{CachedOnly, FileExt, Guess};
 use milena_log::{AbortedTxn, Slice, TailBudget};
-use milena_net::{FileOwner, FileRange, Outgoing};
+use milena_net::{FileOwner, FileRange, Outgoing, free_for_copies};
 use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
@@ -23,9 +23,9 @@ use milena_protocol::{ErrorCode, Gap, Records, Writer, reused};
 
 use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
-use super::sessions::{FetchSessions, Slot};
+use super::sessions::{FetchPartitions, FetchSessions, Slot};
 use super::success::{self, Content};
-use super::{FetchState, follower, relay, usage};
+use super::{FetchState, consumer, follower, relay, usage};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use milena_api::{Call, RequestError, is_failure, write_response};
 use milena_replica::metrics::Traffic;
@@ -35,8 +35,9 @@ use milena_replica::partition::{Isolation, Partition};
 const FIRST_LEADER_VERSION: i16 = 16;
 /// Slices up to this many bytes are copied, because each file range costs a system call.
 const COPY_UP_TO: usize = 32 << 10;
-/// Maximum bytes copied per response. The rest is sent from the files.
-const MAX_COPIED: usize = 1 << 20;
+/// A response copies at most this many slices of that size, and one in so many bytes of the memory of responses. Each thread
+/// keeps a buffer of that size.
+const COPY_DIVISOR: usize = 32;
 
 /// Writes the response to `out`, and records the reported offsets in the session.
 ///
@@ -56,8 +57,9 @@ pub(super) fn respond(
     }
     redirect_out_of_range(&mut read.partitions, fetch, state);
 
-    // Copying may block on the disk, so it happens before the lock is taken.
-    let copied = Copied::small(&mut read.partitions, fetch.follower.map(|_| &state.tail_budget));
+    // Copying may block where the kernel cannot tell what is cached, so it happens before the lock is taken.
+    let tail_budget = fetch.follower.map(|_| &state.tail_budget);
+    let copied = Copied::small(&mut read.partitions, max_copied(fetch, state), tail_budget);
     let mut partitions = fetch.partitions.lock();
     let incremental = match fetch.session {
         // A later request has used the session meanwhile, so the reads may no longer match its slots.
@@ -68,7 +70,7 @@ pub(super) fn respond(
         _ => false,
     };
 
-    let session_id = session_id(fetch, partitions.len(), &state.sessions);
+    let session_id = session_id(fetch, &partitions, &state.sessions);
     let listed = select_slots(partitions.slots(), &read.partitions, incremental);
     let content = Content { fetch, session_id, slots: partitions.slots(), reads: &read.partitions, listed: &listed };
     let gaps = if success::applies(&content) && read.pointers.is_empty() {
@@ -81,6 +83,7 @@ pub(super) fn respond(
     let large = listed.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
     fill_gaps(out, &gaps, large);
+    out.is_replication |= !fetch.is_consumer();
 
     for read in &*read.partitions {
         if let Some(partition) = &read.partition {
@@ -93,16 +96,39 @@ pub(super) fn respond(
             relay::count(fetch.relay, partitions.slots(), read);
         }
     } else if fetch.is_consumer() {
-        usage::record(fetch, incremental, partitions.slots(), &read.partitions);
+        usage::record(fetch, incremental, &mut partitions, &read.partitions);
     }
 
-    if incremental && read.has_records() {
-        partitions.rotate(|at| read.partitions[at].len() > 0);
-    }
-    if incremental && let Some(follower) = fetch.follower {
-        follower::park_idle(follower, &mut partitions);
+    if incremental {
+        prepare_next_round(fetch, read, &mut partitions);
     }
     Ok(())
+}
+
+/// Moves the partitions that had records to the back, and parks the idle ones.
+#[inline]
+fn prepare_next_round(fetch: &Fetch, read: &Read, partitions: &mut FetchPartitions) {
+    let is_parking_consumer = partitions.may_park() && fetch.is_consumer();
+    if is_parking_consumer {
+        consumer::note_response(partitions.slots(), &read.partitions);
+    }
+    if read.has_records() {
+        partitions.rotate(|at| read.partitions[at].len() > 0);
+    }
+
+    if is_parking_consumer {
+        consumer::park_idle(fetch, partitions);
+    } else if fetch.follower.is_some() {
+        follower::park_idle(fetch, partitions);
+    }
+}
+
+/// The most bytes of records to copy into a response. Consumers leave a part of the memory to followers.
+#[inline]
+fn max_copied(fetch: &Fetch, state: &FetchState) -> usize {
+    let share = &state.responses;
+    let free = if fetch.follower.is_some() { share.free() } else { free_for_copies(share) };
+    free.min(share.limit() / COPY_DIVISOR).min(COPY_UP_TO * COPY_DIVISOR)
 }
 
 /// Responds with only a throttle time. Nothing is recorded as sent, so the session's next response has all of it.
@@ -238,10 +264,11 @@ fn fail_all(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing
 }
 
 /// The session id of the response, or 0. It creates the session that the request has asked for.
-fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
+fn session_id(fetch: &Fetch, partitions: &FetchPartitions, sessions: &FetchSessions) -> i32 {
     match fetch.session {
         SessionUse::Begin => {
             let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
+            let size = partitions.size();
             sessions.begin(&fetch.client, &fetch.partitions, size, by_id, fetch.follower.is_some(), Instant::now())
         }
         SessionUse::Incremental { id, .. } => id,
@@ -285,10 +312,10 @@ struct Copied {
 }
 
 impl Copied {
-    fn small(reads: &mut [PartitionRead], tail_budget: Option<&TailBudget>) -> Self {
+    fn small(reads: &mut [PartitionRead], max_bytes: usize, tail_budget: Option<&TailBudget>) -> Self {
         let mut copied = Self { buffer: BUFFER.take(), len: 0, ranges: reused!(Option<Range<usize>>) };
         for read in reads {
-            let range = copied.copy(read, tail_budget);
+            let range = copied.copy(read, max_bytes, tail_budget);
             copied.ranges.push(range);
         }
         copied
@@ -303,19 +330,24 @@ impl Copied {
         }
     }
 
-    /// Copies the records of a read if they are small. A read whose copy fails gets an error and an empty range.
-    fn copy(&mut self, read: &mut PartitionRead, tail_budget: Option<&TailBudget>) -> Option<Range<usize>> {
+    /// Copies the records of a read if they are small and cached. A read whose copy fails gets an error and an empty range.
+    fn copy(
+        &mut self,
+        read: &mut PartitionRead,
+        max_bytes: usize,
+        tail_budget: Option<&TailBudget>,
+    ) -> Option<Range<usize>> {
         let start = self.len;
         let Some(slice) = &read.slice else { return Some(start..start) };
         let end = start + slice.len;
-        if slice.len > COPY_UP_TO || end > MAX_COPIED {
+        if slice.len > COPY_UP_TO || end > max_bytes {
             return None;
         }
 
         self.buffer.resize(self.buffer.len().max(end), 0);
         let buffer = &mut self.buffer[start..end];
         let is_cached = read.partition.as_ref().is_some_and(|it| it.copy_cached(slice, buffer, tail_budget));
-        if !is_cached && let Err(error) = slice.file.read_exact_at(buffer, slice.position) {
+        if !is_cached && let Err(error) = read_cached(slice, buffer)? {
             // A replica that has become a follower may have truncated the range away.
             if error.kind() == ErrorKind::UnexpectedEof && read.partition.as_ref().is_some_and(|it| !it.is_leader()) {
                 read.fail(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -333,6 +365,14 @@ impl Copied {
         self.len = end;
         Some(start..end)
     }
+}
+
+/// Reads a slice from the page cache; `None` if it is not there.
+#[inline]
+fn read_cached(slice: &Slice, buffer: &mut [u8]) -> Option<io::Result<()>> {
+    let cached_only = CachedOnly::begin(Guess::Cached);
+    let read = slice.file.read_exact_at(buffer, slice.position);
+    (!cached_only.has_missed()).then_some(read)
 }
 
 impl Drop for Copied {
@@ -416,7 +456,7 @@ mod tests {
 
     use super::super::read;
     use super::*;
-    use crate::handlers::data::fetch::sessions::{FetchPartitions, TopicKey};
+    use crate::handlers::data::fetch::sessions::TopicKey;
     use milena_replica::partition::TopicIdentity;
 
     const VERSION: i16 = 12;

@@ -6,7 +6,7 @@
 //! | state | meaning |
 //! |---|---|
 //! | in a [`Slot`] | Each request reads it. The response lists it only if it has records, an error or new offsets. |
-//! | parked | It is idle in a follower's session. No request reads it until it changes or a request names it. |
+//! | parked | It is idle. No request reads it until it changes or a request names it. |
 //!
 //! # Example
 //!
@@ -33,11 +33,28 @@ pub(crate) use cache::FetchSessions;
 use milena_replica::partition::{FetchEpochs, Partition, TopicIdentity};
 use milena_types::{LeaderEpoch, Offset};
 use parked::ParkedSlots;
+pub(crate) use parked::Terms;
 
 /// Epoch of a request that begins a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// Epoch of a request that wants no session, or ends one.
 pub(crate) const FINAL_EPOCH: i32 = -1;
+
+/// The memory of a fetch without its partitions, with the state of the connection that a session keeps alive.
+const BASE_BYTES: usize = 2 << 10;
+/// That of a partition: its slot, and its entries in the maps and in the partition's waiters, all with spare capacity.
+const PARTITION_BYTES: usize = 2 * size_of::<Slot>() + 192;
+/// That of a topic's entry, or of its identity without the name.
+const TOPIC_BYTES: usize = 96;
+
+/// How large the partitions of a fetch are.
+#[derive(Clone, Copy)]
+pub(crate) struct Size {
+    /// Their number.
+    pub partitions: usize,
+    /// Their memory.
+    pub bytes: usize,
+}
 
 /// One partition that is fetched.
 #[derive(Clone)]
@@ -68,7 +85,7 @@ pub(crate) struct Slot {
     pub is_in_sync: bool,
     /// Whether a follower gets no records in this round.
     pub is_throttled: bool,
-    /// How many responses in a row had nothing for a follower in the ISR.
+    /// How many responses in a row had nothing for a consumer, or for a follower in the ISR.
     pub idle_rounds: u8,
     forgotten: bool,
 }
@@ -101,6 +118,12 @@ impl Slot {
             current: LeaderEpoch::from_wire(self.current_leader_epoch),
             last_fetched: LeaderEpoch::from_wire(self.last_fetched_epoch),
         }
+    }
+
+    /// Counts a response that had nothing for the partition, or starts over.
+    #[inline]
+    pub(crate) fn count_round(&mut self, is_idle: bool) {
+        self.idle_rounds = if is_idle { self.idle_rounds.saturating_add(1) } else { 0 };
     }
 
     /// Whether the topic or partition is unknown or denied.
@@ -227,6 +250,9 @@ impl FetchPartitions {
             }
         }
 
+        if self.topics.capacity() > 4 * self.topics.len().max(4) {
+            self.topics.shrink_to_fit();
+        }
         self.drop_forgotten(0);
     }
 
@@ -238,6 +264,7 @@ impl FetchPartitions {
     /// Counts a new incremental request of the session and returns its number.
     pub(crate) fn begin_request(&mut self) -> u64 {
         self.request += 1;
+        self.parked.begin_request();
         self.request
     }
 
@@ -249,6 +276,16 @@ impl FetchPartitions {
     /// The number of partitions, parked or not.
     pub(crate) fn len(&self) -> usize {
         self.slots.len() + self.parked.len()
+    }
+
+    /// Their number and their memory.
+    pub(crate) fn size(&self) -> Size {
+        // The client has chosen the name of an unknown topic, and the topic's key may keep a second copy.
+        let unknown = self.slots.iter().filter(|slot| slot.partition.is_err());
+        let names: usize = unknown.map(|slot| TOPIC_BYTES + 2 * slot.topic.name.len()).sum();
+
+        let bytes = BASE_BYTES + self.len() * PARTITION_BYTES + self.topics.len() * TOPIC_BYTES + names;
+        Size { partitions: self.len(), bytes }
     }
 
     /// Whether there are no partitions.
@@ -285,9 +322,8 @@ impl FetchPartitions {
         }
     }
 
-    /// The ACLs may have changed since the partitions were resolved. Returns false if the session must end, because it
-    /// has parked partitions, which are not checked.
-    fn authorize_again(&mut self, topics: &GuardedTopics<'_>) -> bool {
+    /// Gives an error to the slots whose topics are now denied.
+    pub(crate) fn authorize_again(&mut self, topics: &GuardedTopics<'_>) {
         for slots in self.slots.chunk_by_mut(|slot, next| Arc::ptr_eq(&slot.topic, &next.topic)) {
             if slots.iter().any(|slot| slot.partition.is_ok())
                 && let Err(error) = topics.check(&slots[0].topic.name)
@@ -297,7 +333,6 @@ impl FetchPartitions {
                 }
             }
         }
-        self.parked.is_unused()
     }
 
     fn update_positions(&mut self, new_positions: &[usize]) {

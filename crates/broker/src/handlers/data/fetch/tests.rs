@@ -1,5 +1,8 @@
 //! Fetches of a replicated topic, from the encoded request to the decoded response.
 
+mod isolation;
+
+use milena_acl::Authorizer;
 use milena_api::OwnedRequest;
 use milena_net::Outgoing;
 use milena_replica::partition::Deletion;
@@ -10,6 +13,7 @@ use milena_api::Session;
 use milena_config::effect::RACK_AWARE_SELECTOR;
 use milena_io::{SimClock, SimDisk};
 use milena_isr::Leadership;
+use milena_memory::Budget;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use milena_protocol::messages::fetch_response::FetchResponse;
@@ -39,17 +43,20 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
         other => other,
     };
     let image = image::image((1..=3).map(in_rack).chain(image::topic("t", 1, &[&[1, 2, 3]])));
-    let env = Env::real();
+    let env = Env::real().with_memory(Budget::new(Some(128 << 20)));
     Arc::new(FetchState {
         replicas: GuardedReplicas::new(Arc::new(replicas)),
         metadata: GuardedMetadata::new(MetadataCache::for_test(image, overrides)),
-        sessions: FetchSessions::new(10, SESSION_EVICTION, 0),
-        tail_budget: TailBudget::new(MAX_TAIL_CACHE_BYTES),
+        sessions: FetchSessions::new(10, SESSION_EVICTION, env.memory(Use::FetchSessions), 0),
+        tail_budget: TailBudget::new(1 << 20),
+        _tail_memory: env.memory(Use::Caches).empty(),
+        responses: env.memory(Use::Responses).clone(),
         isr_changes: Arc::default(),
         failover: Arc::default(),
         quota: ReplicationQuota::default(),
         clock: Arc::clone(env.clock()),
         readers: env.pool("reader", 1),
+        replica_readers: env.pool("replica-reader", 1),
         remote: RemoteReader::default(),
     })
 }
@@ -83,10 +90,14 @@ fn request(replica_id: i32, offsets: &[i64]) -> FetchRequest<'static> {
 }
 
 fn opened(state: &FetchState, request: &FetchRequest<'_>) -> Fetch {
+    opened_under(None, state, request)
+}
+
+fn opened_under(authorizer: Option<&Arc<Authorizer>>, state: &FetchState, request: &FetchRequest<'_>) -> Fetch {
     let (address, mut frame) = (([127, 0, 0, 1], 1).into(), Writer::new());
     let peer = milena_net::Peer { id: 0, listener: LISTENER.into(), local: address, remote: address, reactor: 0 };
     request.encode_request(&mut frame, 1, None, VERSION).unwrap();
-    let session = Arc::new(Session::new(peer, None, None));
+    let session = Arc::new(Session::new(peer, None, authorizer.cloned()));
     open(&OwnedRequest::from_frame(frame.into_bytes()[4..].to_vec(), session).unwrap().call(), state).unwrap()
 }
 

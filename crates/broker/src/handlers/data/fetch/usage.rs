@@ -5,15 +5,21 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::context::Fetch;
 use super::read::PartitionRead;
-use super::sessions::Slot;
+use super::sessions::FetchPartitions;
 
 #[inline]
-pub(super) fn record(fetch: &Fetch, is_incremental: bool, slots: &[Slot], reads: &[PartitionRead]) {
+pub(super) fn record(fetch: &Fetch, is_incremental: bool, partitions: &mut FetchPartitions, reads: &[PartitionRead]) {
     let Some(mut recorder) = fetch.client.recorder() else { return };
 
     // A session may have many quiet topics, which need not be marked as seen with each response.
     let marks_all = !is_incremental || recorder.is_due();
-    for (slot, read) in slots.iter().zip(reads) {
+    if marks_all && is_incremental {
+        for slot in partitions.parked_topics() {
+            recorder.row(Use { topic: slot.topic.id, activity: Activity::Reads }, fetch.version);
+        }
+    }
+
+    for (slot, read) in partitions.slots().iter().zip(reads) {
         let has_failed = read.error != ErrorCode::NONE;
         if !marks_all && !has_failed && read.slice.is_none() {
             continue;

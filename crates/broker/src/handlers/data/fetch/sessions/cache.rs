@@ -1,5 +1,8 @@
 //! The broker's fetch sessions. They are sharded by their random ids, so that two fetches rarely take the same lock. The
 //! limit applies to all shards together, and so does the eviction unless the cache is large.
+//!
+//! The sessions share their memory with the consumers' fetches that wait without one. A lack of memory evicts by the same
+//! rules as a lack of slots.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,13 +11,13 @@ use std::time::Duration;
 
 use milena_api::Session;
 use milena_io::{Rng, SimRng};
+use milena_memory::{Lease, Share};
 use milena_protocol::ErrorCode;
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use super::FetchPartitions;
-use crate::guarded::GuardedTopics;
+use super::{FetchPartitions, INITIAL_EPOCH, Size};
 
 /// Several for each core of a large machine.
 pub(super) const SHARDS: usize = 256;
@@ -32,6 +35,7 @@ pub(super) struct FetchSession {
     pub(super) epoch: i32,
     /// The partition count.
     size: usize,
+    memory: Lease,
     started: Instant,
     used: Instant,
 }
@@ -59,6 +63,7 @@ enum Evictable {
 pub(crate) struct FetchSessions {
     max_sessions: usize,
     eviction: Duration,
+    memory: Share,
     shards: Box<[Shard]>,
     /// The number of sessions, including those that are being added.
     count: AtomicUsize,
@@ -72,11 +77,12 @@ impl FetchSessions {
     /// Creates a cache of `max_sessions` sessions (`max.incremental.fetch.session.cache.slots`). A session that is idle for
     /// longer than `eviction` may be evicted by any new session. A session in use for longer than that may be evicted
     /// by a new one with more partitions.
-    pub(crate) fn new(max_sessions: usize, eviction: Duration, seed: u64) -> Self {
+    pub(crate) fn new(max_sessions: usize, eviction: Duration, memory: &Share, seed: u64) -> Self {
         let shards = (0..SHARDS).map(|_| Shard::default()).collect();
         Self {
             max_sessions,
             eviction,
+            memory: memory.clone(),
             shards,
             count: AtomicUsize::new(0),
             largest: AtomicUsize::new(0),
@@ -99,24 +105,28 @@ impl FetchSessions {
         self.largest.load(Relaxed)
     }
 
-    /// How many partitions the next request of a session visits. While another request uses them, all count.
-    pub(crate) fn unparked_count(&self, id: i32) -> usize {
+    /// How many partitions a request of a session visits. All count if it ends the session, or while another uses them.
+    pub(crate) fn visited_count(&self, id: i32, epoch: i32) -> usize {
         let sessions = self.shard_of(id);
         let Some(session) = sessions.get(&id) else { return 0 };
-        session.partitions.try_lock().map_or(session.size, |partitions| partitions.unparked_count())
+        let partitions = session.partitions.try_lock().filter(|_| epoch > INITIAL_EPOCH);
+        partitions.map_or(session.size, |partitions| partitions.unparked_count())
     }
 
-    /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full. A
+    /// Creates a session over `partitions`, which have this `size`. Returns its id, or 0 when the cache is full. A
     /// follower's session may evict any consumer's.
     pub(crate) fn begin(
         &self,
         owner: &Arc<Session>,
         partitions: &Arc<Mutex<FetchPartitions>>,
-        size: usize,
+        size: Size,
         uses_topic_ids: bool,
         is_followers: bool,
         now: Instant,
     ) -> i32 {
+        let Some(memory) = self.take_memory(size, is_followers, now) else { return 0 };
+        let size = size.partitions;
+
         // The new session takes a free place in the count, or that of an evicted session.
         let add = |count| (count < self.max_sessions).then_some(count + 1);
         if self.count.fetch_update(Relaxed, Relaxed, add).is_err() && !self.evict_one(is_followers, size, now) {
@@ -138,17 +148,69 @@ impl FetchSessions {
         let owner = Arc::clone(owner);
         sessions.insert(
             id,
-            FetchSession { uses_topic_ids, partitions, owner, is_followers, epoch: 1, size, started: now, used: now },
+            FetchSession {
+                uses_topic_ids,
+                partitions,
+                owner,
+                is_followers,
+                epoch: 1,
+                size,
+                memory,
+                started: now,
+                used: now,
+            },
         );
         id
     }
 
-    /// Updates a session's partition count.
-    pub(crate) fn resized(&self, id: i32, size: usize) {
-        self.largest.fetch_max(size, Relaxed);
-        if let Some(session) = self.shard_of(id).get_mut(&id) {
-            session.size = size;
+    /// Updates a session's size. Returns false if it lacks the memory, and so must end.
+    pub(crate) fn resize(&self, id: i32, size: Size, now: Instant) -> bool {
+        self.largest.fetch_max(size.partitions, Relaxed);
+        let mut sessions = self.shard_of(id);
+        let Some(session) = sessions.get_mut(&id) else { return false };
+        session.size = size.partitions;
+        if session.memory.try_resize(size.bytes).is_ok() {
+            return true;
         }
+
+        let growth = Size { bytes: size.bytes - session.memory.bytes(), ..size };
+        let is_followers = session.is_followers;
+        drop(sessions);
+
+        let Some(_growth) = self.take_memory(growth, is_followers, now) else { return false };
+        self.shard_of(id).get_mut(&id).map(|session| session.memory.resize(size.bytes)).is_some()
+    }
+
+    /// The memory for a consumer's fetch that waits without a session. Only idle sessions make way for it.
+    pub(crate) fn memory_for_wait(&self, size: Size, now: Instant) -> Option<Lease> {
+        self.take_memory(Size { partitions: 0, ..size }, false, now)
+    }
+
+    /// Takes memory, and evicts sessions for it.
+    fn take_memory(&self, size: Size, is_followers: bool, now: Instant) -> Option<Lease> {
+        loop {
+            match self.memory.try_take(size.bytes) {
+                Ok(lease) => return Some(lease),
+                Err(exhausted) if exhausted.is_permanent() => return None,
+                Err(_) if self.evict_one(is_followers, size.partitions, now) => self.count.fetch_sub(1, Relaxed),
+                Err(_) => break,
+            };
+        }
+
+        // Fetches that wait cannot be evicted, so a follower exceeds the share until they end.
+        let mut lease = self.memory.empty();
+        if is_followers && self.followers_bytes() + size.bytes <= self.memory.limit() {
+            lease.resize(size.bytes);
+            return Some(lease);
+        }
+        None
+    }
+
+    fn followers_bytes(&self) -> usize {
+        let of_shard = |shard: &Shard| -> usize {
+            shard.0.lock().values().filter(|it| it.is_followers).map(|it| it.memory.bytes()).sum()
+        };
+        self.shards.iter().map(of_shard).sum()
     }
 
     /// Ends a session if it belongs to `client`.
@@ -171,7 +233,7 @@ impl FetchSessions {
         self.shard_of(id).remove(&id)
     }
 
-    /// Continues a session and returns its partitions. Those that are now denied have an error.
+    /// Continues a session and returns its partitions.
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR or INVALID_FETCH_SESSION_EPOCH, in Kafka's order.
@@ -179,7 +241,6 @@ impl FetchSessions {
         &self,
         id: i32,
         client: &Arc<Session>,
-        topics: &GuardedTopics<'_>,
         epoch: i32,
         uses_topic_ids: bool,
         now: Instant,
@@ -196,14 +257,7 @@ impl FetchSessions {
 
         session.epoch = epoch.checked_add(1).unwrap_or(1);
         session.used = now;
-        let partitions = Arc::clone(&session.partitions);
-        drop(sessions);
-
-        if topics.is_restricted() && !partitions.lock().authorize_again(topics) {
-            self.end(id);
-            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-        }
-        Ok(partitions)
+        Ok(Arc::clone(&session.partitions))
     }
 
     /// An id in each of the shards that one eviction searches. A large cache has other ones each time.
@@ -213,7 +267,7 @@ impl FetchSessions {
         first..first + count as i32
     }
 
-    /// Evicts a session in favour of a new one with `size` partitions, which takes its place in the count. Returns false if
+    /// Evicts a session in favour of a new one with `size` partitions, and leaves its place in the count. Returns false if
     /// none may be evicted.
     fn evict_one(&self, is_followers: bool, size: usize, now: Instant) -> bool {
         let evictable = |session: &FetchSession| {
