@@ -9,6 +9,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_memory::Lease;
 use milena_schema::{Format, Job, Level, Memory, ParsedSchema, Policy, References};
 
 use crate::error::{ApiError, Result};
@@ -77,6 +78,8 @@ pub(crate) struct Work {
     inline_bytes: usize,
     check_time: Duration,
     pub(crate) memory: Memory,
+    /// For the texts of a response. The others are of the request's own schema.
+    printed: Option<Lease>,
 }
 
 impl Work {
@@ -202,11 +205,23 @@ impl Work {
         }
     }
 
+    fn keep(&mut self, text: String, form: Form) -> Result<String> {
+        if matches!(form, Form::Resolved | Form::Serialized) {
+            let lease = self.printed.get_or_insert_with(|| self.memory.share().empty());
+            let grown = lease.try_resize(lease.bytes() + text.capacity());
+            grown.map_err(|error| {
+                ApiError::new(503, format!("The registry is busy: {error}. Try again, or lower limit."))
+            })?;
+        }
+        Ok(text)
+    }
+
     /// `None` if there is no task, or the worker cannot finish it.
     fn run_next(&mut self, worker: &mut Worker<'_>) -> Option<()> {
         match self.pending.front()?.clone() {
             Task::Print(schema, form) => {
-                self.texts.insert((key(&schema), form), worker.print(&schema, form)?);
+                let text = worker.print(&schema, form)?.and_then(|text| self.keep(text, form));
+                self.texts.insert((key(&schema), form), text);
             }
             Task::Hash(schema) if schema.printed_hash.get().is_some() => {}
             Task::Hash(schema) => {

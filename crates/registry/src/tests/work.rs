@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use milena_memory::{Budget, Use};
+use milena_schema::Memory;
 use serde_json::{Value, json};
 
 use super::{Registry, run};
@@ -95,6 +97,19 @@ fn changes_during_a_check_count() {
         registration.registry.run(change);
         registration.assert_ends_with(outcome);
     }
+}
+
+#[test]
+fn the_printed_texts_of_a_response_need_memory() {
+    let registry = run("POST /subjects/r/versions {$EMPTY}");
+    let share = Budget::default().share(Use::Schemas).clone();
+    let request = Request::parse("GET", "/schemas?format=resolved", None, b"").unwrap();
+    let status =
+        || decide(&registry.state, &request, &AllRights, "", &mut Work::new(&Memory::new(&share))).unwrap().1.status;
+    assert_eq!(status(), 200);
+
+    let _others = share.try_take(share.limit()).unwrap();
+    assert_eq!(status(), 503);
 }
 
 #[test]
