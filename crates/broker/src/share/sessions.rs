@@ -83,6 +83,11 @@ fn session_bytes(group: &str, member: &str, partitions: usize) -> usize {
     SESSION_BYTES + group.len() + member.len() + partitions * PARTITION_BYTES
 }
 
+/// The memory of a loaded share partition. Waiting records keep it, and its group's name, beyond the last session.
+fn hosted_bytes(group: &str) -> usize {
+    HOSTED_BYTES + group.len()
+}
+
 #[derive(Default)]
 struct GroupSessions {
     sessions: BTreeMap<Arc<str>, ShareSession>,
@@ -112,7 +117,7 @@ impl SessionCache {
     fn check_memory(&self, request: &SessionRequest<'_>, new: &[TopicIdPartition]) -> Result<(), Exhausted> {
         let group = self.groups.get(request.group.name());
         let unloaded = new.iter().filter(|id| group.is_none_or(|group| !group.shares.contains_key(id))).count();
-        let mut wanted = new.len() * PARTITION_BYTES + unloaded * HOSTED_BYTES;
+        let mut wanted = new.len() * PARTITION_BYTES + unloaded * hosted_bytes(request.group.name());
 
         if request.epoch == INITIAL_EPOCH {
             let bytes = |partitions| session_bytes(request.group.name(), request.member, partitions);
@@ -287,7 +292,8 @@ impl ShareSessions {
             return Ok(Arc::clone(share));
         }
 
-        let memory = self.context.env.memory(Use::ShareSessions).try_take(HOSTED_BYTES).map_err(|error| {
+        let memory = self.context.env.memory(Use::ShareSessions).try_take(hosted_bytes(&member.group));
+        let memory = memory.map_err(|error| {
             self.warn_of_memory(&member.group, &error);
             ErrorCode::UNKNOWN_SERVER_ERROR
         })?;
@@ -405,7 +411,7 @@ mod tests {
         };
 
         let partitions = Vec::from_iter((0..1000).map(|index| (Uuid::ONE, index)));
-        assert!(cache.check_memory(&request("0"), &partitions[..100]).is_ok());
+        assert!(cache.check_memory(&request("0"), &partitions[..10]).is_ok());
         assert!(cache.check_memory(&request("0"), &partitions).is_err());
 
         for member in &members {
