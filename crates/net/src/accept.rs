@@ -47,7 +47,8 @@ pub(crate) async fn run(
         Err(e) => return tracing::error!("listener {name} at {address} cannot be polled: {e}"),
     };
     let protected = shared.connections.is_protected(&name);
-    let admission = Arc::new(Admission::new(&shared.config, &shared.admission_pools));
+    let pools = if protected { &shared.inter_broker_pools } else { &shared.admission_pools };
+    let admission = Arc::new(Admission::new(&shared.config, pools));
     let mut exhausted = false;
     loop {
         // At the limit of handshakes, new connections wait in the backlog. Silent peers make way.

@@ -21,7 +21,7 @@ const TICKETS_PER_THREAD: usize = 16;
 /// A low limit of connections does not lower that of the handshakes below this.
 const MIN_HANDSHAKES: usize = 256;
 
-/// The threads that all listeners of a server share.
+/// The threads that the listeners of clients share, or those of a listener that is only for brokers.
 pub(crate) struct AdmissionPools {
     handshake: ThreadPool,
     login: ThreadPool,
@@ -29,9 +29,9 @@ pub(crate) struct AdmissionPools {
 }
 
 impl AdmissionPools {
-    pub(crate) fn new(env: &Env) -> Self {
+    pub(crate) fn new(env: &Env, [handshake, login]: [&'static str; 2]) -> Self {
         let threads = (env.cores() / 2).max(1);
-        Self { handshake: env.pool("handshake", threads), login: env.pool("login", threads), threads }
+        Self { handshake: env.pool(handshake, threads), login: env.pool(login, threads), threads }
     }
 }
 

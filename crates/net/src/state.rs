@@ -53,6 +53,7 @@ pub(crate) struct ServerState {
     pub(crate) next_connection_id: AtomicU64,
     pub(crate) security: Arc<NodeSecurity>,
     pub(crate) admission_pools: AdmissionPools,
+    pub(crate) inter_broker_pools: AdmissionPools,
 }
 
 impl ServerState {
@@ -75,7 +76,8 @@ impl ServerState {
             responses: env.memory(Use::Responses).clone(),
             warned_at: Mutex::default(),
             security,
-            admission_pools: AdmissionPools::new(env),
+            admission_pools: AdmissionPools::new(env, ["handshake", "login"]),
+            inter_broker_pools: AdmissionPools::new(env, ["node-handshake", "node-login"]),
             next_connection_id: AtomicU64::new(0),
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use milena_io::{SimClock, SimDisk};
 use milena_net::{BoundServer, Frames, ListenerConfig, NetConfig, Peer, Replies, Server, Service};
-use milena_runtime::Env;
+use milena_runtime::{Env, SimulatedPools};
 use rustls::{ClientConfig, ClientConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::oneshot;
@@ -69,6 +69,7 @@ struct World {
     service: Arc<LoginService>,
     network: Arc<MemoryNetwork>,
     client_config: Arc<ClientConfig>,
+    pools: SimulatedPools,
 }
 
 fn simulate(config: NetConfig, test: impl AsyncFnOnce(Rc<World>)) {
@@ -86,7 +87,8 @@ fn simulate(config: NetConfig, test: impl AsyncFnOnce(Rc<World>)) {
     LocalSet::new().block_on(&runtime, async {
         let service = Arc::<LoginService>::default();
         let server = BoundServer::bind(config, &env).unwrap().start(Arc::clone(&service)).unwrap();
-        test(Rc::new(World { server, service, network, client_config: tls::client_config("TLSv1.3") })).await;
+        let pools = env.simulated_pools().unwrap().clone();
+        test(Rc::new(World { server, service, network, client_config: tls::client_config("TLSv1.3"), pools })).await;
     });
 }
 
@@ -207,6 +209,15 @@ fn other_listeners_and_other_addresses_do_not_wait_for_a_storm() {
         let _brokers = tokio::try_join!(own_listener.finish(), own_address.finish(), login(plaintext, 1)).unwrap();
         assert!(world.connected() < 100, "{}", world.connected());
         assert_eq!(failures(&clients.join_all().await), 0);
+    });
+}
+
+#[test]
+fn a_listener_for_brokers_needs_no_thread_of_the_clients() {
+    simulate(NetConfig { inter_broker_listener: Some("BROKERS".into()), ..NetConfig::default() }, async |world| {
+        world.pools.set_suspended("handshake", true);
+        let handshake = world.hello(BROKERS, 1).await.finish();
+        assert!(tokio::time::timeout(Duration::from_secs(1), handshake).await.unwrap().is_ok());
     });
 }
 
