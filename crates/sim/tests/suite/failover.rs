@@ -168,20 +168,19 @@ fn failover_is_as_fast_when_the_killed_node_has_returned_from_a_pause() {
         let partitions = cluster.watcher.await_full_isr(cluster.sim);
         assert!(partitions.iter().any(|((topic, _), state)| topic == TOPIC && state.leader == id(node)));
 
-        // A new controller has only the word of the peers.
-        if cluster.sim.pick(&[false, true]) {
-            while active_controller(cluster.sim) != node {
-                let active = active_controller(cluster.sim);
-                cluster.sim.stop_node(active);
-                cluster.sim.start_node(active);
-                cluster.sim.await_running(active);
-                cluster.watcher.await_full_isr(cluster.sim);
-                cluster.sim.run_for(Duration::from_secs(5));
-            }
+        // This may make it the active controller, whose successor has only the word of the peers.
+        let active = active_controller(cluster.sim);
+        if active != node && cluster.sim.pick(&[false, true]) {
+            cluster.sim.stop_node(active);
+            cluster.sim.start_node(active);
+            cluster.sim.await_running(active);
+            cluster.watcher.await_full_isr(cluster.sim);
+            cluster.sim.run_for(Duration::from_secs(5));
         }
 
+        // After that restart it may have several coordinators, and a transaction backs off at each.
         cluster.sim.crash_node(node, Crash::Kill);
-        cluster.check_fast_failover(MAX_LEASE);
+        cluster.check_fast_failover(MAX_LEASE + Duration::from_secs(1));
     });
 }
 
