@@ -89,8 +89,11 @@ impl Waiters {
         let mut waiting = list.waiting.lock();
         waiting.by_id.remove(&id);
         list.count.store(waiting.by_id.len(), Ordering::Relaxed);
+    }
 
-        // A waiter's memory is counted only until it leaves.
+    /// Frees the memory of many waiters that have left. Requests that return for every record should not call it.
+    pub fn shrink(&self, interest: Interest) {
+        let mut waiting = self.0[interest as usize].waiting.lock();
         if waiting.by_id.capacity() > KEPT_CAPACITY + 4 * waiting.by_id.len() {
             waiting.by_id.shrink_to_fit();
         }

@@ -90,6 +90,11 @@ impl Drop for ParkedSlots {
     fn drop(&mut self) {
         for parked in self.slots.values() {
             parked.leave();
+
+            // The memory of a waiter is counted only while its session lasts.
+            if let Ok(partition) = &parked.slot.partition {
+                partition.waiters().shrink(parked.interest);
+            }
         }
     }
 }
