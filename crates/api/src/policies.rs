@@ -53,7 +53,7 @@ impl Policies {
             is_loaded: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
             early_listeners: config.early_start_listeners().to_vec(),
-            quotas: Quotas::new(config),
+            quotas: Quotas::new(config, env.memory(Use::Quotas)),
             requests: RequestMetrics::default(),
             responses: env.memory(Use::Responses).clone(),
             clients: Arc::new(Clients::new(env.memory(Use::ClientList))),

@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_config::BrokerConfig;
+use milena_memory::Share;
 use milena_metadata::{ClientQuotas, Quota};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use usage::Usage;
 
-/// Limit on the accounts in use, because clients choose their ids. Further clients share one account per limit.
-const MAX_ACCOUNTS: usize = 100_000;
+/// An account with its samples and its place in the table.
+const ACCOUNT_BYTES: usize = 320;
 /// The accounts that a sweep or a scrape visits in one hold of their lock, which network threads take.
 const PAGE: usize = 256;
 
@@ -26,6 +27,8 @@ pub(crate) struct Quotas {
     pub(crate) table: ArcSwap<QuotaTable>,
     windows: Windows,
     accounts: Mutex<Accounts>,
+    /// Limit on the accounts in use, because clients choose their ids. Further clients share one account per limit.
+    max_accounts: usize,
 }
 
 #[derive(Debug, Default)]
@@ -77,9 +80,10 @@ impl Accounts {
 }
 
 impl Quotas {
-    pub(crate) fn new(config: &BrokerConfig) -> Self {
+    pub(crate) fn new(config: &BrokerConfig, memory: &Share) -> Self {
         let windows = Windows { count: config.quota_window_num().unsigned_abs(), size: config.quota_window_size() };
-        Self { is_any_set: false.into(), table: ArcSwap::default(), windows, accounts: Mutex::default() }
+        let max_accounts = memory.limit() / ACCOUNT_BYTES;
+        Self { is_any_set: false.into(), table: ArcSwap::default(), windows, accounts: Mutex::default(), max_accounts }
     }
 
     #[inline]
@@ -105,7 +109,7 @@ impl Quotas {
         accounts.sweep_page(self.windows, now);
 
         let samples = &mut accounts.samples;
-        let fits = samples.len() < MAX_ACCOUNTS || samples.contains_key(&account);
+        let fits = samples.len() < self.max_accounts || samples.contains_key(&account);
         let samples = samples.entry(if fits { account } else { limit.to_bits() }).or_default();
         Meter { limit, windows: self.windows, samples: Arc::clone(samples), usage: None }
     }
@@ -202,7 +206,11 @@ mod tests {
     const QUOTA: Quota = Quota { limit: 10_000.0, account: 0 };
 
     fn quotas() -> Quotas {
-        Quotas::new(&BrokerConfig::load(&milena_config::Settings::new()).unwrap())
+        let budget = milena_memory::Budget::new(Some(128 << 20));
+        Quotas::new(
+            &BrokerConfig::load(&milena_config::Settings::new()).unwrap(),
+            budget.share(milena_memory::Use::Quotas),
+        )
     }
 
     #[test]
@@ -228,12 +236,12 @@ mod tests {
     #[test]
     fn accounts_are_bounded_and_idle_ones_are_dropped() {
         let (quotas, now) = (quotas(), Instant::now());
-        (0..MAX_ACCOUNTS as u64 + 9).for_each(|account| drop(quotas.meter(Quota { account, ..QUOTA }, now)));
-        assert_eq!(quotas.accounts.lock().samples.len(), MAX_ACCOUNTS + 1);
+        (0..quotas.max_accounts as u64 + 9).for_each(|account| drop(quotas.meter(Quota { account, ..QUOTA }, now)));
+        assert_eq!(quotas.accounts.lock().samples.len(), quotas.max_accounts + 1);
 
         // Each new meter sweeps one page.
         let count = || quotas.accounts.lock().samples.len();
-        for _ in 0..=MAX_ACCOUNTS / PAGE {
+        for _ in 0..=quotas.max_accounts / PAGE {
             let before = count();
             quotas.meter(QUOTA, now + Duration::from_secs(11));
             assert!(before - count() <= PAGE, "{before} accounts became {}", count());

@@ -67,8 +67,10 @@ uses! {
     ClientList: "client-list", 1, 16;
     /// The metrics that clients push.
     ClientMetrics: "client-metrics", 1, 36;
-    /// Copies that only save work: the tails of logs, and encoded metadata.
-    Caches: "caches", 1, 16;
+    /// The usage of quotas, by user and client id.
+    Quotas: "quotas", 1, 32;
+    /// Copies of the last batches of logs, which only save work.
+    LogTails: "log-tails", 1, 8;
 }
 
 #[cfg(test)]

@@ -35,8 +35,10 @@ fn mapped(len: usize) -> Vec<u8> {
 }
 
 /// Free buffers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct BufferPool {
+    /// Limit on the free receive buffers of each kind, which the receive memory does not count.
+    max_kept_bytes: usize,
     standard: FreeList,
     large: FreeList,
     output: FreeList,
@@ -80,7 +82,21 @@ impl FreeList {
     }
 }
 
+#[cfg(test)]
+impl Default for BufferPool {
+    fn default() -> Self {
+        Self::new(u64::MAX)
+    }
+}
+
 impl BufferPool {
+    /// The pool of a reactor whose part of the receive memory is `receive_bytes`.
+    pub(crate) fn new(receive_bytes: u64) -> Self {
+        let (standard, large, output, brief_output) = Default::default();
+        let max_kept_bytes = usize::try_from(receive_bytes / 4).unwrap_or(usize::MAX);
+        Self { max_kept_bytes, standard, large, output, brief_output }
+    }
+
     /// A buffer for at least `len` received bytes.
     pub(crate) fn take(&mut self, len: usize) -> Vec<u8> {
         if len <= READ_BUFFER_BYTES {
@@ -96,8 +112,15 @@ impl BufferPool {
     #[inline]
     pub(crate) fn put(&mut self, buffer: Vec<u8>) {
         match buffer.len() {
-            READ_BUFFER_BYTES => self.standard.put(buffer, MAX_KEPT[0]),
-            len if len > READ_BUFFER_BYTES && len <= MAX_KEPT_BYTES => self.large.put(buffer, MAX_KEPT[1]),
+            READ_BUFFER_BYTES => {
+                self.standard.put(buffer, (self.max_kept_bytes / READ_BUFFER_BYTES).clamp(1, MAX_KEPT[0]));
+            }
+            len if len > READ_BUFFER_BYTES && len <= MAX_KEPT_BYTES => {
+                let kept: usize = self.large.free.iter().map(Vec::len).sum();
+                if kept + len <= self.max_kept_bytes {
+                    self.large.put(buffer, MAX_KEPT[1]);
+                }
+            }
             _ => {}
         }
     }
@@ -144,6 +167,16 @@ mod tests {
         assert_eq!(pool.standard.free.len(), 3, "they were in use since the last trim");
         pool.trim();
         assert_eq!(pool.standard.free.len(), 1);
+    }
+
+    #[test]
+    fn a_small_receive_memory_keeps_few_free_buffers() {
+        let mut pool = BufferPool::new(8 << 20);
+
+        let held = [4 << 20, 1 << 20, 1 << 20, 1 << 20].map(|len| pool.take(len));
+        held.into_iter().for_each(|buffer| pool.put(buffer));
+
+        assert_eq!(Vec::from_iter(pool.large.free.iter().map(Vec::len)), [1 << 20, 1 << 20]);
     }
 
     #[test]

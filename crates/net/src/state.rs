@@ -235,7 +235,7 @@ impl ReactorState {
             runtime,
             balancer: Balancer::new(&shared.placement, Instant::now()).filter(|_| index == 0).map(RefCell::new),
             shared,
-            pool: RefCell::default(),
+            pool: RefCell::new(BufferPool::new(receive_bytes)),
             now: Cell::default(),
             longest_turn: Cell::default(),
             shortage_since: Cell::default(),

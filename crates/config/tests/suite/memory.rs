@@ -76,18 +76,18 @@ fn the_defaults_fit_every_limit_from_128_mib_and_with_a_store_from_256() {
 fn the_budget_is_one_line_with_the_buffers_in_use() {
     assert_eq!(
         limited(128, "").memory_budget().unwrap().to_string(),
-        "the memory limit is 128 MiB, of which buffers take up to 84 MiB: queued.max.request.bytes=11 MiB, \
-         log.cleaner.dedupe.buffer.size=5 MiB, others=64 MiB; a request may have 16 MiB"
+        "the memory limit is 128 MiB, of which buffers take up to 85 MiB: queued.max.request.bytes=11 MiB, \
+         log.cleaner.dedupe.buffer.size=5 MiB, others=65 MiB; a request may have 16 MiB"
     );
 }
 
 #[test]
 fn a_static_setting_wins_and_a_large_one_leaves_less_to_the_others() {
     let config = limited(256, &format!("{CLEANER}={}", 32 * MIB));
-    assert_eq!(sizes(&config), [22, 32, 15, 16, 1]);
+    assert_eq!(sizes(&config), [22, 32, 14, 16, 1]);
     assert_eq!(warning(&config), None);
     let config = limited(1024, &format!("{STORE}milena.remote.cache.bytes={}", 512 * MIB));
-    assert_eq!(sizes(&config), [28, 13, 512, 18, 1]);
+    assert_eq!(sizes(&config), [27, 13, 512, 18, 1]);
     assert!(config.memory_scale() < limited(1024, STORE).memory_scale());
 
     for (key, value) in [

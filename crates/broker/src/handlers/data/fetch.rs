@@ -102,8 +102,8 @@ impl FetchState {
         let quota = ReplicationQuota::default();
         let clock = env.clock();
 
-        let mut tail_memory = env.memory(Use::Caches).empty();
-        tail_memory.resize(tail_memory.share().limit() / 2);
+        let mut tail_memory = env.memory(Use::LogTails).empty();
+        tail_memory.resize(tail_memory.share().limit());
 
         env.register(Self {
             replicas,

@@ -49,7 +49,7 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
         metadata: GuardedMetadata::new(MetadataCache::for_test(image, overrides)),
         sessions: FetchSessions::new(10, SESSION_EVICTION, env.memory(Use::FetchSessions), 0),
         tail_budget: TailBudget::new(1 << 20),
-        _tail_memory: env.memory(Use::Caches).empty(),
+        _tail_memory: env.memory(Use::LogTails).empty(),
         responses: env.memory(Use::Responses).clone(),
         isr_changes: Arc::default(),
         failover: Arc::default(),
