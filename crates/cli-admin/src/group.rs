@@ -16,6 +16,7 @@ use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
 use milena_operations::cluster_state::Visibility;
 use milena_operations::groups::{self, PartitionLag};
+use milena_operations::recovery::Reports;
 use milena_operations::share_waits::{Stopped, Waits};
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
@@ -223,7 +224,10 @@ async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) 
         let table = lags.as_deref().map_or_else(|| member_table.clone(), offset_table);
         let waits = if group.kind == groups::SHARE { Waits::of_group(admin, id).await } else { None };
         let stopped = match &lags {
-            Some(lags) if group.kind == groups::SHARE => Stopped::of_group(admin, id, lags).await,
+            // Only a group that is behind can have any.
+            Some(lags) if group.kind == groups::SHARE && lags.iter().any(|it| it.lag > Some(0)) => {
+                Reports::stopped_shares_of(admin, id).await
+            }
             _ => Vec::new(),
         };
         if output.is_table() {

@@ -168,6 +168,17 @@ impl Reports {
         reports
     }
 
+    /// The stopped partitions of a share group, if the login may describe the cluster.
+    pub async fn stopped_shares_of(admin: &Admin, group: &str) -> Vec<Stopped> {
+        /// A broker that hangs must not hold up the description of a group for long.
+        const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
+        let brokers = Vec::from_iter(admin.client().known().brokers().map(|it| it.id).filter(|id| !admin.skips(*id)));
+        let mut stopped = Self::read(&admin.within(TIMEOUT), &brokers).await.stopped_shares;
+        stopped.retain(|it| it.group == group);
+        stopped
+    }
+
     fn add(&mut self, broker: i32, response: &DescribeLogDirsResponse<'_>) -> Result<(), Error> {
         check(response.error_code, None)?;
         self.conditions.extend(response.conditions.iter().flatten().map(|it| ReplicaCondition {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
 
 use milena_client::{Admin, Error, Target, TopicPartition};
 use milena_config::Overrides;
@@ -12,12 +11,7 @@ use milena_config::group_key::{SHARE_DELIVERY_COUNT_LIMIT, SHARE_DELIVERY_DELAY_
 use milena_protocol::messages::describe_log_dirs_response::StoppedShare;
 
 use crate::configs::describe;
-use crate::groups::PartitionLag;
-use crate::recovery::Reports;
 use crate::{enumerate, time};
-
-/// A broker that hangs must not hold up the description of a group for long.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A group's settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -107,18 +101,6 @@ impl Stopped {
             reason: report.reason.to_string(),
             advice: report.advice.to_string(),
         }
-    }
-
-    /// Those of one group, if the login may describe the cluster. Only a group that is behind can have any.
-    pub async fn of_group(admin: &Admin, group: &str, lags: &[PartitionLag]) -> Vec<Self> {
-        if lags.iter().all(|it| it.lag <= Some(0)) {
-            return Vec::new();
-        }
-
-        let brokers = Vec::from_iter(admin.client().known().brokers().map(|it| it.id).filter(|id| !admin.skips(*id)));
-        let mut stopped = Reports::read(&admin.within(REPORT_TIMEOUT), &brokers).await.stopped_shares;
-        stopped.retain(|it| it.group == group);
-        stopped
     }
 }
 
