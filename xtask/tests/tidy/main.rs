@@ -1,4 +1,5 @@
-//! The repository's own rules: lengths, layers of crates and modules, exemptions from ACLs, and the accuracy of the docs.
+//! The repository's own rules: lengths, layers of crates and modules, exemptions from ACLs and from the memory budget,
+//! and the accuracy of the docs.
 
 mod access;
 mod docs;
@@ -6,6 +7,7 @@ mod graph;
 mod layers;
 mod lengths;
 mod links;
+mod memory;
 mod modules;
 
 use std::collections::BTreeMap;
