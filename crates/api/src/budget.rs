@@ -28,6 +28,7 @@ pub(crate) fn check_request(header: &Header<'_>, body: &[u8], session: &Session)
 pub struct ResponseBudget {
     limit: usize,
     used: usize,
+    unleased: usize,
     share: Option<Share>,
     lease: Option<Lease>,
 }
@@ -44,7 +45,14 @@ impl ResponseBudget {
 
     /// A budget of `bytes` bytes for one response.
     pub fn of(bytes: usize) -> Self {
-        Self { limit: bytes, used: 0, share: None, lease: None }
+        Self { limit: bytes, used: 0, unleased: UNLEASED_BYTES, share: None, lease: None }
+    }
+
+    /// Allows `bytes` more outside the share, for a description that is in proportion to the stored state. Only a handler
+    /// that never waits may do so, because the threads of its pool then bound their sum.
+    #[must_use]
+    pub fn with_stored_state(self, bytes: usize) -> Self {
+        Self { limit: (self.limit + bytes).min(Self::MAX_BYTES), unleased: self.unleased + bytes, ..self }
     }
 
     /// Bytes that are left.
@@ -63,8 +71,8 @@ impl ResponseBudget {
         }
 
         self.used += bytes;
-        if let Some(share) = self.share.as_ref().filter(|_| self.used > UNLEASED_BYTES) {
-            self.lease.get_or_insert_with(|| share.empty()).try_resize(self.used)?;
+        if let Some(share) = self.share.as_ref().filter(|_| self.used > self.unleased) {
+            self.lease.get_or_insert_with(|| share.empty()).try_resize(self.used + UNLEASED_BYTES - self.unleased)?;
         }
         Ok(())
     }
@@ -132,6 +140,8 @@ mod tests {
         assert!(matches!(first.take(1), Err(RequestError::TooLong { .. })));
         assert!(matches!(take(UNLEASED_BYTES + 1), Err(RequestError::OutOfMemory(_))));
         assert!(take(UNLEASED_BYTES).is_ok());
+
+        assert!(ResponseBudget::new(&session).with_stored_state(9 << 20).take(9 << 20).is_ok());
 
         drop(first);
         assert!(take(share.limit()).is_ok());

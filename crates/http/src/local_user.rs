@@ -1,8 +1,8 @@
 //! Finds the user of this machine at the other end of a connection.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
-use std::net::{IpAddr, SocketAddr};
+use std::io::{self, BufRead, BufReader, ErrorKind};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use tokio::sync::{OnceCell, Semaphore};
@@ -12,13 +12,16 @@ use crate::{Connection, Request};
 /// Those of Linux. `/proc/net` is only a link, which a service's sandbox may hide.
 const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
+/// No user has this id. It stands for a lookup that has failed, whose client may well be local.
+const UNKNOWN: u32 = u32::MAX;
+
 /// A lookup reads all sockets of the machine, so it has a thread, and only one runs at a time.
 static LOOKUPS: Semaphore = Semaphore::const_new(1);
 
 /// The owner of a client's socket, which is looked up at most once.
 #[derive(Debug, Default)]
 pub struct LocalUser {
-    /// The client's address and the server's, if both are on this machine.
+    /// The client's address and the server's.
     ends: Option<[SocketAddr; 2]>,
     id: OnceCell<Option<u32>>,
 }
@@ -30,31 +33,53 @@ impl LocalUser {
     }
 
     pub(crate) fn between(client: SocketAddr, server: SocketAddr) -> Self {
-        let [client, server] = [client, server].map(canonical);
-        let is_local = client.ip().is_loopback() || client.ip() == server.ip();
-        Self { ends: is_local.then_some([client, server]), id: OnceCell::new() }
+        Self { ends: Some([client, server].map(canonical)), id: OnceCell::new() }
     }
 
     /// The id of the user who has sent a request. `None` for another machine, a closed socket, and a system other than Linux.
     pub async fn of(request: &Request) -> Option<u32> {
         let Self { ends, id } = &request.extensions().get::<Arc<Connection>>()?.user;
         let look_up = || async {
-            let ends = (*ends)?;
+            let Some(ends) = *ends else { return Ok(None) };
             let permit = LOOKUPS.acquire().await;
             let job = move || {
                 let _permit = permit;
-                // A table that changes while it is read can skip a line.
-                owner(ends).or_else(|| owner(ends))
+                look_up(ends)
             };
-            tokio::task::spawn_blocking(job).await.ok()?
+            tokio::task::spawn_blocking(job).await?
         };
-        *id.get_or_init(look_up).await
+        id.get_or_try_init(look_up).await.map_or(Some(UNKNOWN), |id| *id)
     }
 }
 
-fn owner(ends: [SocketAddr; 2]) -> Option<u32> {
-    let tables = TABLES.into_iter().filter_map(|path| File::open(path).ok());
-    tables.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok)).find_map(|line| owner_in(&line, ends))
+fn look_up(ends @ [client, server]: [SocketAddr; 2]) -> io::Result<Option<u32>> {
+    // Only an address of this machine can be bound.
+    let is_remote =
+        || UdpSocket::bind((client.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable);
+    if !client.ip().is_loopback() && client.ip() != server.ip() && is_remote() {
+        return Ok(None);
+    }
+
+    // A table that changes while it is read can skip a line.
+    match owner(ends)? {
+        None => owner(ends),
+        found => Ok(found),
+    }
+}
+
+fn owner(ends: [SocketAddr; 2]) -> io::Result<Option<u32>> {
+    for path in TABLES {
+        let table = match File::open(path) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => continue,
+            table => table?,
+        };
+        for line in BufReader::new(table).lines() {
+            if let Some(user) = owner_in(&line?, ends) {
+                return Ok(Some(user));
+            }
+        }
+    }
+    Ok(None)
 }
 
 fn owner_in(line: &str, ends: [SocketAddr; 2]) -> Option<u32> {
@@ -99,10 +124,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let ends = [client.local_addr().unwrap(), client.peer_addr().unwrap()];
-        assert_eq!(owner(ends).or_else(|| owner(ends)), Some(std::fs::metadata("/proc/self").unwrap().uid()));
+        assert_eq!(look_up(ends).unwrap(), Some(std::fs::metadata("/proc/self").unwrap().uid()));
 
         drop(client);
-        assert_eq!(owner(ends), None);
+        assert_eq!(look_up(ends).unwrap(), None);
     }
 
     #[test]

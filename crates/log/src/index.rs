@@ -192,6 +192,14 @@ impl<E: IndexEntry> Index<E> {
         self.file_in_mode(files, OpenMode::Create)
     }
 
+    /// Opens the file if a clone has needed it. The clone's handle may be that of a file which has been replaced since.
+    pub(crate) fn open_like(&self, clone: &Self, files: &PartitionFiles) {
+        if clone.file.get().is_some() {
+            // A failure comes again when the file is read.
+            _ = self.file_in_mode(files, OpenMode::Write);
+        }
+    }
+
     fn file_in_mode(&self, files: &PartitionFiles, mode: OpenMode) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {
             return Ok(file);

@@ -9,7 +9,7 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use milena_io::{File, OpenMode};
+use milena_io::{CachedOnly, File, Guess, OpenMode};
 use milena_types::Offset;
 
 use crate::aborted::AbortedTxn;
@@ -293,6 +293,27 @@ impl Segment {
         if let Some(newest) = clone.newest.get() {
             self.cache_newest(*newest);
         }
+    }
+
+    /// Opens the index files that a clone has opened, so that the next lookup on a network thread finds them open.
+    pub(crate) fn open_like(&self, clone: &Segment, files: &PartitionFiles) {
+        if let Some((own, of_clone)) = self.indexes.get().zip(clone.indexes.get()) {
+            own.offsets.open_like(&of_clone.offsets, files);
+        }
+        if let Some((own, of_clone)) = self.aborted().zip(clone.aborted()) {
+            own.open_like(of_clone, files);
+        }
+    }
+
+    /// Whether the next append needs nothing from the disk. The kernel reads a partly filled page before it adds to it.
+    pub(crate) fn is_end_cached(&self) -> bool {
+        let Some(last) = self.size.checked_sub(1) else { return true };
+        let Some(file) = self.file.get().filter(|_| self.tail.is_some()) else { return false };
+
+        let cached_only = CachedOnly::begin(Guess::Cached);
+        // Any other error is the append's to report.
+        _ = file.check_cached(last..self.size);
+        !cached_only.has_missed()
     }
 
     /// Largest timestamp of the first batch; `None` in an empty segment. In a finished segment, fillers are skipped.

@@ -56,7 +56,7 @@ mod waiters;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -86,7 +86,7 @@ pub use flusher::Flusher;
 pub use future::{FutureReplica, MoveView};
 pub use handover::HandoverView;
 pub use leader::{FetchEpochs, FetchRecorded};
-pub use memory::{decompression_share, decompressor};
+pub use memory::{decompression_share, decompressor, may_append_inline};
 pub use mirror::{Gap, MAX_FILLER_OFFSETS, MirrorView, MirrorWriter, Visible, push_fillers};
 pub use read::{FetchedSlice, Isolation};
 pub use relay::{AppendedRange, FULL_OBJECT_BYTES, PendingObject, RelayQueue, RelayView, Relayed, StoredRange};
@@ -139,6 +139,8 @@ pub struct Partition {
     log: TrackedLog,
     /// Held from reading a LogAppendTime until its batches are appended. Lock it before `log`.
     stamping: Mutex<()>,
+    /// When the end of the log was last known to be in the page cache, ms since 1970.
+    cached_ms: AtomicI64,
     /// The role and the ISR. Lock it after `log`.
     state: Mutex<ReplicaState>,
     role: role::PublishedRole,
@@ -189,6 +191,7 @@ impl Partition {
             directory: ArcSwap::new(directory),
             log_move: future::MoveState::default(),
             stamping: Mutex::default(),
+            cached_ms: AtomicI64::new(0),
             state: Mutex::new(ReplicaState::new(node_id)),
             role: role::PublishedRole::new(),
             mirror: mirror::MirrorState::new(),

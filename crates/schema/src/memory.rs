@@ -4,7 +4,7 @@
 //! |---|---|
 //! | one parsed schema with its references, and each cache of them | a quarter |
 //! | one job: parsing, comparing, converting or checking | a half |
-//! | compiled patterns | what the others leave of a half |
+//! | compiled patterns | what the others leave of three quarters |
 
 use std::sync::{Arc, LazyLock};
 

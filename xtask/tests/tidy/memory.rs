@@ -43,7 +43,7 @@ const NOT_MEMORY: &str = "
 
 /// It bounds one item or one step, whose memory counts in a share, or in a buffer that a setting sizes.
 const WITHIN_THE_BUDGET: &str = "
-    api/budget::MAX_BYTES  broker/coordinators/load::MAX_DECOMPRESSED_BYTES  console/records/scan::MAX_WINDOW_BYTES
+    api/budget::MAX_BYTES  console/records/scan::MAX_WINDOW_BYTES
     controller/limits::MAX_RESPONSE_BYTES  http/server::MAX_BODY_BYTES  mirror/copy/pace::MAX_FETCH_BYTES  net/pool::MAX_KEPT_BYTES
     net/unauthenticated::MAX_BYTES  objects/buffers::MAX_EXPECTED_BYTES  objects/buffers::MAX_IDLE_BYTES  objects/workers::PART_BYTES
     operations/batches/reader::MAX_DECOMPRESSED_BYTES  operations/internal_records::MAX_VALUE_BYTES
@@ -58,6 +58,7 @@ const WITHIN_THE_BUDGET: &str = "
 
 /// It bounds what grows with the stored state, or comes from the operator's own files and services.
 const NOT_FROM_CLIENTS: &str = "
+    broker/coordinators/load::MAX_DECOMPRESSED_BYTES  remote/catalog/state::MAX_DECOMPRESSED_BYTES
     broker/coordinators/metrics::MAX_LABEL_BYTES  config/properties::MAX_FILE_BYTES  config/providers/files::MAX_TOTAL_BYTES
     log/replay::MAX_FILE_BYTES  log/text::LIMIT  objects/cloud/credentials::MAX_FILE_BYTES  objects/cloud/download::MAX_DOWNLOAD_BYTES
     objects/http::MAX_DOCUMENT_BYTES  peers/metadata_cache/published::MAX_ENCODED_BYTES  peers/single_partition::MAX_BATCH_BYTES

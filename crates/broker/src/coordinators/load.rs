@@ -7,14 +7,15 @@ use tokio::time::Instant;
 use milena_coordinator::{LoadError, Loader};
 use milena_io::FileExt;
 use milena_log::LogError;
-use milena_records::{AnyBatch, Batch, BatchError, Decompressor, RebuildError, any_batches, max_whole_bytes};
+use milena_records::{AnyBatch, Batch, BatchError, Decompressor, RebuildError, any_batches};
 
 use super::coordinator::CoordinatorEngine;
 use super::shard::Shard;
 use crate::failover::POLL_INTERVAL;
-use milena_replica::partition::{Partition, decompression_share};
+use milena_replica::partition::Partition;
 
-/// Limit on the decompressed size of a batch, unless the memory budget allows less.
+/// Limit on the decompressed size of a batch. Its records are the coordinator's state, so the memory budget
+/// does not lower it.
 const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 
 /// Backoff before retrying a load that ran out of file descriptors or awaits a repair.
@@ -93,9 +94,8 @@ pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
 fn read<E: CoordinatorEngine>(shard: &Shard<E>, end: Offset) -> Result<(Loader<E>, u64), Failure> {
     let partition = &shard.partition;
     let chunk = usize::try_from(shard.load_buffer_bytes()).unwrap_or(1);
-    let max_bytes = MAX_DECOMPRESSED_BYTES.min(max_whole_bytes(decompression_share(partition)));
-    let mut loader = Loader::new(E::empty(), max_bytes);
-    let (mut buffer, mut decompressor) = (Vec::new(), Decompressor::new(max_bytes));
+    let mut loader = Loader::new(E::empty(), MAX_DECOMPRESSED_BYTES);
+    let (mut buffer, mut decompressor) = (Vec::new(), Decompressor::new(MAX_DECOMPRESSED_BYTES));
     let (mut offset, mut bytes) = (partition.local_log_start_offset(), 0);
     while offset < end {
         if shard.has_ended() || !shard.is_current() {

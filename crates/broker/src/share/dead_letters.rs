@@ -2,8 +2,9 @@
 //! (KIP-1191). As in Kafka, they are archived even if that fails, so that a broken queue does not stop the group.
 //! They do wait for a queue that is a mirror or frozen, as producers do.
 
+use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_config::mirror::{State, TopicMirror};
@@ -15,13 +16,14 @@ use milena_metadata::ConfigResource;
 use milena_peers::topic_client::PartitionRef;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use milena_records::validate::walk_contents;
 use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder};
 use milena_remote::read::{ReadError, Reader};
 use milena_replica::checks::Check;
-use milena_replica::partition::decompressor;
-use milena_replica::partition::{FetchedSlice, Isolation};
+use milena_replica::partition::{FetchedSlice, Isolation, decompressor};
 use milena_runtime::Env;
 use milena_types::Offset;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -42,17 +44,41 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// held by the very records that wait for them.
 pub(crate) struct LetterWriters {
     turns: Semaphore,
+    /// A group gets half of the turns, so that one queue that hangs does not hold up all others.
+    turns_per_group: usize,
+    /// The groups that have letters to write.
+    groups: Mutex<BTreeMap<Arc<str>, Weak<Semaphore>>>,
     /// Limit on the size of a batch with several records.
     max_batch_bytes: usize,
 }
 
 impl LetterWriters {
     pub(crate) fn new(env: &Env) -> Self {
-        // They get a quarter of the share. A batch exists twice while it is built or sent. The second writer keeps one queue
-        // that hangs from holding up all others.
+        // They get a quarter of the share. A batch exists twice while it is built or sent.
         let bytes = env.memory(Use::ShareJobs).limit() / 4;
         let writers = (bytes.isqrt() / 512).max(2);
-        Self { turns: Semaphore::new(writers), max_batch_bytes: bytes / writers / 2 }
+        let max_batch_bytes = bytes / writers / 2;
+        Self { turns: Semaphore::new(writers), turns_per_group: writers / 2, groups: Mutex::default(), max_batch_bytes }
+    }
+
+    /// Runs `write` in a turn of the group. Also returns how long it has waited for that.
+    async fn in_turn<T>(&self, group: &Arc<str>, write: impl Future<Output = T>) -> (T, Duration) {
+        let queued_at = Instant::now();
+        let of_group = self.turns_of(group);
+        let _turns = (of_group.acquire().await, self.turns.acquire().await);
+
+        let waited = queued_at.elapsed();
+        (write.await, waited)
+    }
+
+    fn turns_of(&self, group: &Arc<str>) -> Arc<Semaphore> {
+        let mut groups = self.groups.lock();
+        groups.get(group).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let turns = Arc::new(Semaphore::new(self.turns_per_group));
+            groups.retain(|_, turns| turns.strong_count() > 0);
+            groups.insert(Arc::clone(group), Arc::downgrade(&turns));
+            turns
+        })
     }
 }
 
@@ -67,11 +93,9 @@ pub(super) async fn serve(share: &Arc<HostedShare>) {
         }
         let mut deadline = Instant::now() + RETRY_TIMEOUT;
         let done = loop {
-            let queued_at = Instant::now();
-            let turn = share.context.letter_writers.turns.acquire().await;
-            deadline += queued_at.elapsed();
-            let result = Box::pin(write(share, &letters)).await;
-            drop(turn);
+            let writers = &share.context.letter_writers;
+            let (result, waited) = writers.in_turn(&share.key.group, Box::pin(write(share, &letters))).await;
+            deadline += waited;
 
             match result {
                 Ok(count) => break count,
@@ -247,13 +271,17 @@ impl LetterBatch {
             bytes = message.to_batch(&mut decompressor)?;
         }
         let batch = Batch::parse(&bytes)?;
-        for record in batch.records(&mut decompressor)?.filter(|_| !batch.is_control()) {
-            let record = record?;
+        if batch.is_control() {
+            return Ok(());
+        }
+
+        // The batch is read in pieces, because it may be larger than the node can hold.
+        walk_contents(&batch, &mut decompressor, &mut |_, record| {
             while let Some(letter) = self.next_letter().filter(|letter| letter.offset.0 <= record.offset(&batch)) {
                 let exists = letter.offset.0 == record.offset(&batch);
                 self.push(letter, record.key.filter(|_| exists), record.value.filter(|_| exists));
             }
-        }
+        })?;
         Ok(())
     }
 
@@ -290,5 +318,26 @@ impl LetterBatch {
             &headers.map(|(name, text)| (name, Some(text.as_bytes()))),
         );
         self.memory.resize(2 * self.builder.uncompressed_size());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures_util::FutureExt;
+    use milena_memory::Budget;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_group_whose_queue_hangs_leaves_a_turn_to_the_others() {
+        let writers = LetterWriters::new(&Env::real().with_memory(Budget::new(Some(128 << 20))));
+        let [stuck, healthy] = ["stuck", "healthy"].map(Arc::<str>::from);
+
+        let mut hanging = [(); 5].map(|()| Box::pin(writers.in_turn(&stuck, pending::<()>())));
+        assert!(hanging.iter_mut().all(|write| write.now_or_never().is_none()));
+
+        assert!(writers.in_turn(&healthy, ready(())).now_or_never().is_some());
     }
 }

@@ -113,11 +113,10 @@ impl SessionCache {
         self.groups.get_mut(request.group.name())?.sessions.get_mut(request.member)
     }
 
-    /// Checks that there is memory for a request that adds the partitions `new`, and for loading them.
+    /// Checks that there is memory for a request that adds the partitions `new`. One that then cannot be loaded fails alone.
     fn check_memory(&self, request: &SessionRequest<'_>, new: &[TopicIdPartition]) -> Result<(), Exhausted> {
         let group = self.groups.get(request.group.name());
-        let unloaded = new.iter().filter(|id| group.is_none_or(|group| !group.shares.contains_key(id))).count();
-        let mut wanted = new.len() * PARTITION_BYTES + unloaded * hosted_bytes(request.group.name());
+        let mut wanted = new.len() * PARTITION_BYTES;
 
         if request.epoch == INITIAL_EPOCH {
             let bytes = |partitions| session_bytes(request.group.name(), request.member, partitions);
@@ -279,7 +278,7 @@ impl ShareSessions {
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER if the group's last session has just ended. UNKNOWN_SERVER_ERROR, as for a failed load, if
-    /// others have taken the memory since the partition was added to the session.
+    /// there is no memory for it.
     pub(crate) fn get_or_load(
         self: &Arc<Self>,
         member: &SessionMember,
@@ -410,8 +409,8 @@ mod tests {
             connection: 0,
         };
 
-        let partitions = Vec::from_iter((0..1000).map(|index| (Uuid::ONE, index)));
-        assert!(cache.check_memory(&request("0"), &partitions[..10]).is_ok());
+        let partitions = Vec::from_iter((0..100_000).map(|index| (Uuid::ONE, index)));
+        assert!(cache.check_memory(&request("0"), &partitions[..1000]).is_ok());
         assert!(cache.check_memory(&request("0"), &partitions).is_err());
 
         for member in &members {

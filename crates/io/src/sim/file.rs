@@ -79,6 +79,10 @@ enum Outcome {
 }
 
 impl File for SimFile {
+    fn check_cached(&self, _bytes: std::ops::Range<u64>) -> io::Result<()> {
+        if self.disk.state.lock().is_evicted { crate::page_cache::check_may_block() } else { Ok(()) }
+    }
+
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let mut state = self.disk.state.lock();
         if state.is_evicted {

@@ -246,6 +246,11 @@ impl Log {
         Ok(())
     }
 
+    /// Whether the next append needs no read from the disk. It may take a system call.
+    pub fn is_end_cached(&self) -> bool {
+        self.active().is_end_cached()
+    }
+
     /// Writes the batches in as few runs as rolling allows. Returns the offset after them.
     fn write_all<'a>(&mut self, batches: impl Batches<'a>, copied_ms: Option<i64>, now_ms: i64) -> Result<Offset> {
         self.roll_if_unusable(now_ms)?;

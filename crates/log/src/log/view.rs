@@ -117,6 +117,7 @@ impl Log {
             if now.size == old.size {
                 now.cache_from(old);
             }
+            now.open_like(old, &self.files);
         }
         true
     }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use milena_protocol::ErrorCode;
-use milena_records::Batch;
+use milena_records::{Batch, CompressionError, RecordError};
 use milena_replica::partition::Partition;
 use milena_types::Offset;
 
-use super::batches;
+use super::batches::{self, Malformed};
 use super::continuity::Digest;
 use super::copier::Failure;
 use super::queues::Queues;
@@ -80,8 +80,12 @@ async fn read(remote: &RemoteBatches, partition: &Arc<Partition>) -> Result<Remo
         if batch.count() > 0 && !batch.is_control() {
             let next = Offset(batch.next_offset());
             let offsets = base.max(next - MAX_RECORDS)..next;
-            let digests = batches::digests(partition, &bytes, &offsets);
-            return Ok(digests.map(|digests| RemoteTail { offsets, digests }).unwrap_or_default());
+            return match batches::digests(partition, &bytes, &offsets) {
+                Err(Malformed::Record(RecordError::Compression(CompressionError::OutOfMemory { .. }))) => {
+                    Err(ErrorCode::MESSAGE_TOO_LARGE)
+                }
+                digests => Ok(digests.map(|digests| RemoteTail { offsets, digests }).unwrap_or_default()),
+            };
         }
         end = base.min(end - 1);
     }

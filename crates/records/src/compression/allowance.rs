@@ -9,6 +9,8 @@ use super::CompressionError;
 const COPIES: usize = 3;
 /// Below this fraction of the share, a thread needs no lease.
 const UNLEASED_DIVISOR: usize = 48;
+/// The same for a stored batch, which includes one of the default `max.message.bytes`. Its read may wait for the disk.
+const STORED_DIVISOR: usize = 11;
 
 /// The largest batch, as stored or decompressed, that a node with this share of [`Use::Decompression`](milena_memory::Use)
 /// holds whole.
@@ -38,7 +40,14 @@ impl Allowance {
         }
     }
 
-    /// The same, unless they exceed the largest whole batch.
+    /// Waits for the lease, if a stored batch of this size needs it.
+    pub(super) fn lease_for_stored(&mut self, bytes: usize) {
+        if self.share.as_ref().is_some_and(|share| bytes > share.limit() / STORED_DIVISOR) {
+            self.lease(bytes);
+        }
+    }
+
+    /// As [`lease`](Self::lease), unless they exceed the largest whole batch.
     pub(super) fn hold(&mut self, bytes: usize) -> Result<(), CompressionError> {
         let limit = self.max_whole_bytes();
         if bytes > limit {

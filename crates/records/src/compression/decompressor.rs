@@ -64,7 +64,7 @@ impl Decompressor {
 
     /// Waits until the caller may read or copy a stored batch of this size.
     pub fn reserve(&mut self, bytes: usize) {
-        self.output.allowance.lease(bytes);
+        self.output.allowance.lease_for_stored(bytes);
     }
 
     /// Frees the memory of a large batch, and returns whether there was one.

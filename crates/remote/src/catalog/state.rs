@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use milena_protocol::Uuid;
 use milena_records::{Batch, BatchError, Decompressor, batches};
-use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::{LeaderEpoch, Offset};
 use rpds::RedBlackTreeMapSync;
 
@@ -12,6 +11,9 @@ use super::EndOffset;
 use super::record::{self, Event, InvalidRecord, metadata_partition};
 use super::{Segments, TOPIC};
 use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
+
+/// Brokers write small batches. Any producer can write a huge one, which each broker would then hold at each start.
+const MAX_DECOMPRESSED_BYTES: usize = 4 << 20;
 
 /// How far a partition of the metadata topic is replayed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

@@ -74,12 +74,12 @@ impl Cache {
 
         let regex = compile(pattern, has_line_breaks, memory.max_schema_bytes()).map(Arc::new);
         let bytes = regex.as_ref().map_or(COMPILED_BYTES[0], |compiled| compiled.bytes);
-        let has_space = || memory.share().used() + bytes <= memory.share().limit() / 2;
-        if !has_space() || self.lease.as_ref().is_some_and(|own| own.bytes() > MAX_CACHED_BYTES) {
+        if self.lease.as_ref().is_some_and(|own| own.bytes() > MAX_CACHED_BYTES) {
             *self = Self::default();
         }
 
-        if has_space() {
+        // Without space, the patterns so far stay, or each record would compile all of them again.
+        if memory.share().free() >= bytes + memory.share().limit() / 4 {
             let lease = self.lease.get_or_insert_with(|| memory.share().empty());
             lease.resize(lease.bytes() + bytes);
             self.compiled[variant].insert(pattern.to_owned(), regex.clone());

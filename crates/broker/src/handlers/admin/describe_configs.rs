@@ -59,11 +59,14 @@ pub fn describe_configs(
 
 fn respond(call: &Call<'_>, described: &Described<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeConfigsRequest<'_> = call.request()?;
-    call.respond(out, &response(&request, described, ResponseBudget::new(call.session))?)
+    let budget = ResponseBudget::new(call.session).with_stored_state(described.image.topic_count() * TOPIC_BYTES);
+    call.respond(out, &response(&request, described, budget)?)
 }
 
 /// Response budget charged per resource on top of its entries, because selecting the requested entries also takes time.
 const RESOURCE_BYTES: usize = 2048;
+/// The charge for a topic with all its entries. Tools describe all topics in one request.
+const TOPIC_BYTES: usize = 10 << 10;
 
 fn response<'r>(
     request: &'r DescribeConfigsRequest<'r>,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use milena_log::{Appended, ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
-use milena_replica::partition::{AppendBatch, AppendError, CommitTicket, Drain, Partition, decompression_share};
+use milena_replica::partition::{
+    AppendBatch, AppendError, CommitTicket, Drain, Partition, decompression_share, may_append_inline,
+};
 
 use super::plan::{Plan, ProducePart};
 use super::records::{self, Accepted, Rejection, ValidationBudget, Validator};
@@ -115,7 +117,7 @@ fn due_batches<'f>(
     due
 }
 
-/// Appends the batches of one partition.
+/// Appends the batches of one partition. They stay pending for a worker if that would read from the disk.
 fn append_group(
     group: &mut [Due<'_>],
     parts: &mut [ProducePart],
@@ -124,6 +126,10 @@ fn append_group(
     registry: &mut RegistryView<'_>,
 ) {
     let Some(partition) = parts[group[0].part].partition.clone() else { return };
+    if validator.is_on_reactor() && !may_append_inline(&partition, now_ms) {
+        return;
+    }
+
     let good = check_records(group, &partition, parts, now_ms, validator, registry);
     if good.is_empty() {
         return;
@@ -318,6 +324,23 @@ mod tests {
             let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
             assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));
         }
+    }
+
+    #[test]
+    fn a_reactor_leaves_an_append_to_an_evicted_page_to_a_worker() {
+        let disk = Arc::new(milena_io::SimDisk::new(0));
+        let replicas = test_partitions::topic_on(&disk, &[&[&[1]]]);
+        let partition = replicas.topics().by_name("t").unwrap().leader(0).unwrap().clone();
+        let mut builder = BatchBuilder::new();
+        builder.push(0, None, Some(b"value"), &[]);
+        let (mut frame, mut plan) = (builder.build().unwrap(), Plan::default());
+        plan.parts.push(ProducePart::new(0, 0..frame.len(), 0, Ok(partition)));
+        disk.evict();
+
+        let is_done = [ValidationBudget::Short, ValidationBudget::Long]
+            .map(|budget| append(&mut [&mut frame], &mut plan, budget, 60_000, &mut RegistryView::default()));
+
+        assert_eq!((is_done, plan.parts[0].error), ([false, true], ErrorCode::NONE));
     }
 
     #[test]

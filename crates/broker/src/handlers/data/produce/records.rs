@@ -26,6 +26,8 @@ const MAX_INLINE_DECOMPRESSED_BYTES: u64 = 4 << 20;
 const MAX_INLINE_BATCH_BYTES: u64 = 1 << 20;
 /// Both limits are divided by this for gzip, which takes that much longer than the other codecs.
 const GZIP_SLOWDOWN: u64 = 4;
+/// A rewritten record can grow by this much, because its timestamp then counts from the delete horizon.
+const MAX_GROWTH_BYTES: u64 = 10;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
@@ -86,6 +88,10 @@ impl Validator {
     /// Whether a worker, with its larger budget, might accept the rejected batch.
     pub(super) fn is_budget_exhausted(&self, rejection: &Rejection) -> bool {
         self.budget == ValidationBudget::Short && rejection.error == ErrorCode::MESSAGE_TOO_LARGE
+    }
+
+    pub(super) fn is_on_reactor(&self) -> bool {
+        self.budget == ValidationBudget::Short
     }
 
     /// The bytes that were decompressed since the budget was reset.
@@ -275,7 +281,9 @@ fn check(
     };
 
     // The cleaner and a rebuild hold the whole batch.
-    if (rules.keyed || !as_it_is) && summary.records_size.max(batch.size() as u64) > validator.max_whole_bytes as u64 {
+    let whole_bytes =
+        summary.records_size.max(batch.size() as u64) + MAX_GROWTH_BYTES * u64::from(batch.count().unsigned_abs());
+    if (rules.keyed || !as_it_is) && whole_bytes > validator.max_whole_bytes as u64 {
         return Err(Rejection::out_of_memory());
     }
 
