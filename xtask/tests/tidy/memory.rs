@@ -10,8 +10,9 @@ use crate::sources;
 
 const MIB: u128 = 1 << 20;
 /// The budget itself, and what does not run in a node.
-const EXEMPT: [&str; 14] = [
+const EXEMPT: [&str; 15] = [
     "memory/",
+    "milena/src/commands/start/memory.rs",
     "config/src/broker/memory.rs",
     "cli/",
     "cli-admin/",

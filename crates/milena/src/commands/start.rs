@@ -94,6 +94,8 @@ pub struct Arguments {
 
 /// Runs a node or a local cluster until a signal stops it.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+    memory::restart_with_tight_allocator(arguments);
+
     let mut sources = arguments.settings.clone();
     sources.overrides.extend(arguments.remote_storage.iter().map(|url| format!("milena.remote.storage.url={url}")));
     sources.overrides.extend(arguments.no_registry.then(|| format!("{REGISTRY}=")));
