@@ -206,7 +206,8 @@ impl<S: Service> Connection<S> {
                 FrameState::Invalid(prefix) => {
                     self.client.received.clear();
                     self.queue.close(Cow::Owned(format!(
-                        "received a frame of {prefix} bytes, expected 0 to {max_frame_bytes}"
+                        "received a frame of {prefix} bytes, expected 0 to {max_frame_bytes}; socket.request.max.bytes or the \
+                         memory limit sets the largest request"
                     )));
                     return;
                 }

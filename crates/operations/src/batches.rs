@@ -41,7 +41,11 @@ impl Unreadable {
     }
 
     fn too_large(offset: i64, cause: impl std::fmt::Display) -> Self {
-        Self { offset, cause: format!("{cause}. Read it with a Kafka client."), fault: Fault::TooLarge }
+        Self {
+            offset,
+            cause: format!("{cause}. Read it with a Kafka client. A higher memory limit may help too."),
+            fault: Fault::TooLarge,
+        }
     }
 
     fn exhausted(offset: i64, error: Exhausted) -> Self {

@@ -48,7 +48,7 @@ impl Reserved {
         if bytes > most {
             return Err(Code::TOO_LARGE.because(format!(
                 "The records need more than {most} bytes of memory, which is the most for a request under the node's \
-                 memory limit. Send fewer at a time."
+                 memory limit. Send a smaller body: it counts twice."
             )));
         }
         self.lease.try_resize(bytes).map_err(|_| Code::UNAVAILABLE.because(FULL))?;

@@ -134,7 +134,7 @@ impl Reader<'_> {
             }
 
             if max_response > limit / 4 {
-                let cause = format!("it has {max_response} bytes, and the memory for reads takes {}", limit / 4);
+                let cause = format!("it has {max_response} bytes, and the memory limit allows {} bytes", limit / 4);
                 return Err(Unreadable::too_large(offset, cause).into());
             }
         }

@@ -32,7 +32,8 @@ const MAX_GROWTH_BYTES: u64 = 10;
 const NO_TIMESTAMP: i64 = -1;
 
 const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not stored";
-const OUT_OF_MEMORY: &str = "Uncompressed, the batch is larger than the broker's memory limit allows; send smaller batches, or raise that limit";
+const OUT_OF_MEMORY: &str = "Uncompressed, the batch is larger than the broker can hold to compact or convert it, which is about 3 % of its \
+     memory limit; send smaller batches, or raise that limit";
 const TIMESTAMPS_REJECTED: &str = "One or more records have been rejected due to invalid timestamp";
 
 /// How much work the validating thread may do.
