@@ -11,7 +11,7 @@ const IDLE_ROUNDS: u8 = 2;
 /// Counts the responses in which each partition had nothing.
 pub(super) fn note_response(slots: &mut [Slot], reads: &[PartitionRead]) {
     for (slot, read) in slots.iter_mut().zip(reads) {
-        slot.count_round(read.is_empty());
+        slot.count_round(read.is_idle());
     }
 }
 

@@ -200,7 +200,7 @@ pub(super) fn note_response(
     let mut throttled_bytes = 0;
     for (slot, read) in slots.iter_mut().zip(reads) {
         bytes += read.len();
-        slot.count_round(read.is_empty());
+        slot.count_round(read.is_idle());
         if read.partition.as_ref().is_some_and(|partition| is_listed_as_throttled(partition, state)) {
             throttled_bytes += read.len() as u64;
         }

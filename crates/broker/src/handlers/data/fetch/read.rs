@@ -91,7 +91,7 @@ impl PartitionRead {
 
     /// Whether it has nothing but offsets for the client.
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         !self.has_records() && self.error == ErrorCode::NONE && !self.is_redirected()
     }
 
