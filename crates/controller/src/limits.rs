@@ -19,7 +19,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 const PARTITION_RESULT_BYTES: usize = 128;
 
 /// A name that is longer than a topic's may be repeated up to this size.
-const MAX_EXCESS_BYTES: usize = 1 << 20;
+const MAX_EXCESS_BYTES: usize = 16 << 20;
 const MAX_TOPIC_NAME_BYTES: usize = 249;
 
 /// Limit on the topics or other resources that a request lists. Raft waits while they are checked, even if none of them

@@ -40,6 +40,8 @@ const NOT_MEMORY: &str = "
     replica/repair/scrubber::MAX_SKIP_CHARGE  replica/repair/scrubber/scope::SMALL_BYTES  schema/json/pattern::MAX_WORK
     schema/json_value::MAX_BYTES_TIMES_NESTING  schema/protobuf/ast::MAX_FIELD_NUMBER  security/sasl/kerberos/acceptor::INVALID
     security/sasl/kerberos/initiator::MUTUAL_REQUIRED  security/sasl/kerberos/kdc::RENEWABLE
+    broker/lifecycle/rollback::MAX_PRODUCER_ID  config/mirror::MAX_GAP  controller/partitions/rollback::MAX_NEXT_PRODUCER_ID
+    milena/host/cgroup::UNLIMITED  records/layout::REGISTRY_PRODUCER_ID
 ";
 
 /// It bounds one item or one step, whose memory counts in a share, or in a buffer that a setting sizes.
@@ -54,7 +56,7 @@ const WITHIN_THE_BUDGET: &str = "
     rest/read::MAX_BYTES  rest/read::MAX_RECORD_BYTES  rest/schemas::MAX_ENCODED_BYTES  rpc/connection/frames::MAX_POOLED_BYTES
     schema/json/pattern::MAX_CACHED_BYTES  schema/json/resources::MAX_URL_BYTES  schema/limits::MAX_TOTAL_BYTES
     schema/memory::MAX_NAMES_BYTES  schema/protobuf::MAX_EXPANDED_BYTES  schema/protobuf/record::MIN_VALUE_LIMIT
-    schema/protobuf/record/occurrences::MAX_OCCURRENCES
+    schema/protobuf/record/occurrences::MAX_OCCURRENCES  controller/limits::MAX_EXCESS_BYTES
 ";
 
 /// It bounds what grows with the stored state, or comes from the operator's own files and services.
