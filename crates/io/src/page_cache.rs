@@ -21,6 +21,10 @@ const PROBE_STRIDE: usize = 128 << 10;
 const FRESH_NANOS: u64 = 30_000_000;
 /// Smaller writes are not noted as fresh. They are read back with a copy, which needs no probe.
 const MIN_FRESH_BYTES: u64 = 4 << 10;
+/// A read of up to this size is of a batch's header. The batch is often sent next.
+const MAX_HEADER_BYTES: usize = 64;
+/// The bytes from such a header on that need no probe, because it stands for them. They are on its page or the next.
+const NEAR_BYTES: u64 = 4 << 10;
 
 /// What to assume where the kernel or the file system cannot tell what is cached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +91,8 @@ pub(crate) struct Pages {
     /// The kernel cannot tell what it has cached of this file.
     is_opaque: AtomicBool,
     fresh: Mutex<FreshRange>,
+    /// The bytes near the last header that was read.
+    near_header: Mutex<FreshRange>,
 }
 
 #[derive(Debug, Default)]
@@ -102,6 +108,10 @@ impl Pages {
         if MODE.get() != Mode::Blocking
             && let Some(read) = self.read_cached(file, buf, position)?
         {
+            if (1..=MAX_HEADER_BYTES).contains(&read) {
+                *self.near_header.lock() =
+                    FreshRange { bytes: position..position + NEAR_BYTES, since_nanos: platform::coarse_nanos() };
+            }
             return Ok(read);
         }
         file.read_at(buf, position)
@@ -114,7 +124,8 @@ impl Pages {
             return Ok(());
         }
 
-        for position in probes(&bytes) {
+        let is_known = |position: u64| self.near_header.lock().covers(&(position..position + 1), now);
+        for position in probes(&bytes).filter(|position| !is_known(*position)) {
             if self.read_cached(file, &mut [0], position)?.is_none() {
                 return Ok(());
             }
