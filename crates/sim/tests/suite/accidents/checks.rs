@@ -291,9 +291,10 @@ async fn leaderships(peer: &mut Peer, broker: Node) -> Result<Leaderships, Strin
 /// The keys that have a value at the high watermark.
 async fn read_keys(client: &Client, topic: &str, isolation: IsolationLevel) -> Result<BTreeSet<String>, Error> {
     let partitions = [TopicPartition::new(topic, 0)];
-    let end = client.consumer().build().unwrap().end_offsets(&partitions).await.into_iter().next().unwrap().1?;
     let consumer = client.consumer().isolation_level(isolation).offset_reset(OffsetReset::Earliest);
     let mut consumer = consumer.properties([("fetch.max.wait.ms", "100")]).unwrap().build().unwrap();
+    // A reader of uncommitted records must go on past a hanging transaction.
+    let end = consumer.end_offsets(&partitions).await.into_iter().next().unwrap().1?;
     consumer.assign(partitions.clone());
     let mut keys = BTreeSet::new();
     while consumer.position(&partitions[0]).await? < end {
