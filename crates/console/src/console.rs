@@ -18,6 +18,7 @@ use crate::options::Options;
 use crate::place::{CLUSTERS, ClusterLink, Place};
 use crate::prefix::PathPrefix;
 use crate::router::{self, Router};
+use crate::secret_path;
 
 /// Returns a cluster's settings at its first request, and may block. After an error, the next request calls it again.
 pub type Connect = Arc<dyn Fn() -> Result<Options, milena_client::Error> + Send + Sync>;
@@ -106,11 +107,17 @@ impl Shared {
             return Ok(asset);
         }
 
-        // Only the assets precede this check. They are part of the binary, and have no data.
-        if let Some(token) = &self.token
-            && let Some(redirect) = token.check(request, &prefix, &self.hosts).await?
-        {
-            return Ok(redirect);
+        let lacks_secret = prefix.as_str().is_empty() && secret_path::is_needed(request);
+        if lacks_secret && self.token.is_some() {
+            return secret_path::entry_page();
+        }
+
+        // Only those responses precede this check. They are part of the binary, and have no data.
+        match self.token.as_ref().map_or(Ok(None), |token| token.check(request, &prefix, &self.hosts)) {
+            Ok(None) => {}
+            Ok(Some(redirect)) => return Ok(redirect),
+            Err(error) if secret_path::is_needed(request) => return secret_path::denial_page(prefix.as_str(), error),
+            Err(error) => return Err(error),
         }
 
         let router = match (&self.only, place.clusters.iter().position(|cluster| cluster.is_current)) {
@@ -126,6 +133,10 @@ impl Shared {
                 return list_clusters(&place, Some(PageError::not_found("The address names none of these clusters.")));
             }
         };
+        if lacks_secret && router.has_logins() {
+            return secret_path::entry_page();
+        }
+
         let response = router.dispatch(request, &place).await?;
         let target = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
         match target.filter(|url| url.starts_with('/')).map(|path| format!("{}{path}", place.base)) {
@@ -136,10 +147,14 @@ impl Shared {
 
     /// The header needs no trust: another site cannot make a browser send it, and no response is cached.
     fn prefix(&self, request: &Request) -> Result<PathPrefix> {
-        match guard::header_text(request, "x-forwarded-prefix").filter(|_| self.prefix.as_str().is_empty()) {
-            Some(text) => text.parse().map_err(|error| PageError::invalid(format!("X-Forwarded-Prefix: {error}"))),
-            None => Ok(self.prefix.clone()),
+        if !self.prefix.as_str().is_empty() {
+            return Ok(self.prefix.clone());
         }
+        let secret = || secret_path::split(request.uri().path()).0;
+        let text = guard::header_text(request, "x-forwarded-prefix")
+            .filter(|it| !matches!(*it, "" | "/"))
+            .unwrap_or_else(secret);
+        text.parse().map_err(|error| PageError::invalid(format!("X-Forwarded-Prefix: {error}")))
     }
 }
 

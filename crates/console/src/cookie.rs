@@ -1,47 +1,9 @@
 //! The console's cookies.
-//!
-//! A browser sends a host's cookies to all its ports, and so to the web servers of the machine's other users. Therefore a
-//! cookie that grants access is valid only for the local user who has got it.
 
 use milena_http::header::{self, HeaderValue};
-use milena_http::{LocalUser, Request, Response};
+use milena_http::{Request, Response};
 
 use crate::error::{PageError, Result};
-use crate::guard::Token;
-
-/// The value of a cookie that grants access, with the local user for whom it is valid.
-#[derive(Clone)]
-pub(crate) struct Pass {
-    token: Token,
-    user: Option<u32>,
-}
-
-/// What a request presents as a [`Pass`].
-#[derive(Clone, Copy)]
-pub(crate) struct Claim<'r> {
-    pub(crate) value: &'r str,
-    pub(crate) user: Option<u32>,
-}
-
-impl Pass {
-    pub(crate) fn new(user: Option<u32>) -> Self {
-        Self { token: Token::random(), user }
-    }
-
-    pub(crate) fn claim(&self) -> Claim<'_> {
-        Claim { value: self.token.as_str(), user: self.user }
-    }
-
-    pub(crate) fn admits(&self, claim: Claim<'_>) -> bool {
-        self.token.matches(claim.value) && self.user == claim.user
-    }
-}
-
-impl<'r> Claim<'r> {
-    pub(crate) async fn of(request: &'r Request, name: &str) -> Self {
-        Self { value: get(request, name), user: LocalUser::of(request).await }
-    }
-}
 
 /// The name has the port, because the consoles of one host share their cookies.
 pub(crate) fn session_name(request: &Request) -> String {

@@ -26,6 +26,7 @@ mod prefix;
 mod rebalance;
 mod records;
 mod router;
+mod secret_path;
 mod session;
 mod status;
 

@@ -10,7 +10,6 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::PAGE_TIMEOUT;
 use crate::context::{Context, redirect};
-use crate::cookie::Claim;
 use crate::error::{PageError, Result};
 use crate::options::Options;
 use crate::pages::{
@@ -83,6 +82,7 @@ macro_rules! assets {
 static ASSETS: &[(&str, &str, &str)] = assets! {
     "console.css": "text/css; charset=utf-8",
     "logo.svg": "image/svg+xml",
+    "secret.js": "text/javascript",
     "theme.js": "text/javascript",
     "console.js": "text/javascript",
     "page.js": "text/javascript",
@@ -121,6 +121,10 @@ impl Router {
         Self { sessions: Arc::new(Sessions::new(options.write_memory().clone())), options: Arc::new(options) }
     }
 
+    pub(crate) fn has_logins(&self) -> bool {
+        !self.options.login.is_empty()
+    }
+
     pub(crate) async fn dispatch(&self, request: &Request, place: &Place<'_>) -> Result<Response> {
         let path = place.path;
         let (method, fields) = match *request.method() {
@@ -136,17 +140,16 @@ impl Router {
         let params = Params::parse(path, fields)?;
 
         let deadline = Instant::now() + PAGE_TIMEOUT + RENDER_TIME;
-        let session = if self.options.login.is_empty() {
+        let session = if !self.has_logins() {
             self.sessions.shared(&self.options)?
-        } else {
-            let claim = Claim::of(request, &cookie::session_name(request)).await;
-            if login::PATHS.contains(&path) {
-                let Self { options, sessions } = self;
-                let login = login::Login { options, sessions, request, claim, place, params: &params };
-                return Box::pin(login.respond(deadline)).await;
-            }
-            let Some(session) = self.sessions.find(claim) else { return login::redirect_to_form(request, path) };
+        } else if login::PATHS.contains(&path) {
+            let login =
+                login::Login { options: &self.options, sessions: &self.sessions, request, place, params: &params };
+            return Box::pin(login.respond(deadline)).await;
+        } else if let Some(session) = self.sessions.find(cookie::get(request, &cookie::session_name(request))) {
             session
+        } else {
+            return login::redirect_to_form(request, path);
         };
         let route = ROUTES.iter().find(|route| route.method == method && route.path == path);
         let section = route.map_or("", |route| route.section);

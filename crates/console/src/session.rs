@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_client::{ClientBuilder, Target};
-use milena_http::{LocalUser, Request, StatusCode};
+use milena_http::{Request, StatusCode};
 use milena_memory::{Lease, Share};
 use milena_operations::logins::{self, Checks, LOGIN_BYTES, MAX_UNCHECKED, max_logins, password_mechanisms};
 use milena_schema::RegistryClient;
@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::audit::{FailedLogin, stamped};
 use crate::cluster::Cluster;
-use crate::cookie::{Claim, Pass};
 use crate::error::{PageError, Result};
 use crate::guard::Token;
 use crate::history::History;
@@ -33,7 +32,7 @@ const NOT_ACCEPTED: &str = "the cluster has not accepted the user name and the p
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Session {
-    pub(crate) id: Pass,
+    pub(crate) id: Token,
     pub(crate) csrf: Token,
     /// `None` in the session that all visitors of a console without login share.
     pub(crate) user: Option<String>,
@@ -61,7 +60,7 @@ impl Session {
         let client = client.metadata_max_age(METADATA_MAX_AGE).build()?;
         Ok(Self {
             grant: None,
-            id: Pass::new(None),
+            id: Token::random(),
             csrf: Token::random(),
             user: user.map(str::to_owned),
             cluster: Arc::new(Cluster::new(client.admin())),
@@ -133,9 +132,9 @@ impl Sessions {
         Ok(Arc::clone(&open[0].0))
     }
 
-    pub(crate) fn find(&self, id: Claim<'_>) -> Option<Arc<Session>> {
+    pub(crate) fn find(&self, id: &str) -> Option<Arc<Session>> {
         let mut open = self.open.lock();
-        let index = open.iter().position(|(session, _)| session.id.admits(id) && !session.has_expired())?;
+        let index = open.iter().position(|(session, _)| session.id.matches(id) && !session.has_expired())?;
         let (session, _) = open.remove(index);
         open.push((Arc::clone(&session), Instant::now()));
         Some(session)
@@ -167,7 +166,7 @@ impl Sessions {
             let client =
                 logins::with_password(options.client.clone().handshake_id(stamp.clone()), mechanism, user, password)?;
             let session = Session::new(client, Some(user), registry.clone(), &self.memory)?;
-            match self.admit(request, session).await {
+            match self.admit(session).await {
                 Ok(session) => {
                     failure.audit = None;
                     return Ok(session);
@@ -216,10 +215,7 @@ impl Sessions {
 
         let client = client.bearer_token(grant.token.clone());
         match self
-            .admit(
-                request,
-                Session { grant: Some(grant), ..Session::new(client, Some(&user), registry, &self.memory)? },
-            )
+            .admit(Session { grant: Some(grant), ..Session::new(client, Some(&user), registry, &self.memory)? })
             .await
         {
             Err(error) if error.status == StatusCode::UNAUTHORIZED && !error.lacks_mechanism() => {
@@ -229,9 +225,9 @@ impl Sessions {
         }
     }
 
-    async fn admit(&self, request: &Request, session: Session) -> Result<Arc<Session>> {
+    async fn admit(&self, session: Session) -> Result<Arc<Session>> {
         let checks = Checks::new(session.cluster.admin.client().connection(Target::Any).await?);
-        let session = self.insert(Session { id: Pass::new(LocalUser::of(request).await), ..session });
+        let session = self.insert(session);
         tokio::task::spawn_local(verify(Arc::clone(&self.open), Arc::downgrade(&session), checks));
         Ok(session)
     }
@@ -321,22 +317,10 @@ mod tests {
             let sessions = sessions(memory_limit);
             let alice = open(&sessions, "alice");
             (0..100).for_each(|_| drop(open(&sessions, "bob")));
-            assert!(sessions.find(alice.id.claim()).is_some());
+            assert!(sessions.find(alice.id.as_str()).is_some());
             (0..100).for_each(|user| drop(open(&sessions, &user.to_string())));
             assert_eq!(sessions.open.lock().len(), max_sessions);
         }
-    }
-
-    #[tokio::test]
-    async fn the_cookie_is_useless_to_another_user_of_the_machine() {
-        let sessions = sessions(None);
-        let session =
-            Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some("alice"), None, &sessions.memory)
-                .unwrap();
-        let alice = sessions.insert(Session { id: Pass::new(Some(1000)), ..session });
-
-        let is_found = |user| sessions.find(Claim { user, ..alice.id.claim() }).is_some();
-        assert_eq!([Some(1000), Some(1001), None].map(is_found), [true, false, false]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -345,7 +329,7 @@ mod tests {
         let alice = open(&sessions, "alice");
         assert!(alice.check_login().is_ok());
         tokio::time::sleep(MAX_UNCHECKED).await;
-        assert!(sessions.find(alice.id.claim()).unwrap().check_login().unwrap_err().is_outage());
+        assert!(sessions.find(alice.id.as_str()).unwrap().check_login().unwrap_err().is_outage());
     }
 
     #[tokio::test(start_paused = true)]
@@ -357,7 +341,7 @@ mod tests {
         let busy = open(&sessions, "bob");
         for step in 1..=24 {
             tokio::time::sleep(MAX_IDLE / 2 + EXPIRY_INTERVAL).await;
-            assert_eq!(sessions.find(busy.id.claim()).is_some(), step < 24, "{step}");
+            assert_eq!(sessions.find(busy.id.as_str()).is_some(), step < 24, "{step}");
         }
     }
 }

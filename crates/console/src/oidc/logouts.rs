@@ -7,14 +7,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::cookie::{Claim, Pass};
+use crate::guard::Token;
 
 const MAX_LOGOUTS: usize = 64;
 const MAX_AGE: Duration = Duration::from_secs(15 * 60);
 
 struct Logout {
     /// The browser still has it as its cookie.
-    session_id: Pass,
+    session_id: Token,
     id_token: String,
     expiry: AbortHandle,
 }
@@ -24,12 +24,12 @@ struct Logout {
 pub(crate) struct Logouts(Arc<Mutex<VecDeque<Logout>>>);
 
 impl Logouts {
-    pub(crate) fn insert(&self, session_id: Pass, id_token: String) {
+    pub(crate) fn insert(&self, session_id: Token, id_token: String) {
         let shared = Arc::clone(&self.0);
         let expired = session_id.clone();
         let expiry = tokio::spawn(async move {
             tokio::time::sleep(MAX_AGE).await;
-            shared.lock().retain(|logout| !logout.session_id.admits(expired.claim()));
+            shared.lock().retain(|logout| !logout.session_id.matches(expired.as_str()));
         });
 
         let mut logouts = self.0.lock();
@@ -41,16 +41,16 @@ impl Logouts {
         }
     }
 
-    pub(crate) fn remove(&self, session_id: Claim<'_>) {
+    pub(crate) fn remove(&self, session_id: &str) {
         let mut logouts = self.0.lock();
-        let position = logouts.iter().position(|logout| logout.session_id.admits(session_id));
+        let position = logouts.iter().position(|logout| logout.session_id.matches(session_id));
         if let Some(logout) = position.and_then(|position| logouts.remove(position)) {
             logout.expiry.abort();
         }
     }
 
-    pub(crate) fn id_token(&self, session_id: Claim<'_>) -> Option<String> {
-        self.0.lock().iter().find(|logout| logout.session_id.admits(session_id)).map(|logout| logout.id_token.clone())
+    pub(crate) fn id_token(&self, session_id: &str) -> Option<String> {
+        self.0.lock().iter().find(|logout| logout.session_id.matches(session_id)).map(|logout| logout.id_token.clone())
     }
 }
 
@@ -61,12 +61,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn id_tokens_are_bounded_in_number_and_age() {
         let logouts = Logouts::default();
-        let sessions = Vec::from_iter((0..=MAX_LOGOUTS).map(|_| Pass::new(None)));
+        let sessions = Vec::from_iter((0..=MAX_LOGOUTS).map(|_| Token::random()));
         for (index, id) in sessions.iter().enumerate() {
             logouts.insert(id.clone(), index.to_string());
         }
-        assert_eq!(logouts.id_token(sessions[0].claim()), None);
-        assert_eq!(logouts.id_token(sessions[1].claim()).as_deref(), Some("1"));
+        assert_eq!(logouts.id_token(sessions[0].as_str()), None);
+        assert_eq!(logouts.id_token(sessions[1].as_str()).as_deref(), Some("1"));
 
         tokio::time::sleep(MAX_AGE + Duration::from_secs(1)).await;
         assert!(logouts.0.lock().is_empty());

@@ -8,7 +8,6 @@ use milena_operations::logins::password_mechanisms;
 use tokio::time::{Instant, timeout_at};
 
 use crate::context::{html, redirect};
-use crate::cookie::Claim;
 use crate::error::{PageError, Result};
 use crate::oidc::{CALLBACK, KEY_FETCH_TIME};
 use crate::options::Options;
@@ -53,8 +52,6 @@ pub(crate) struct Login<'a> {
     pub(crate) options: &'a Options,
     pub(crate) sessions: &'a Sessions,
     pub(crate) request: &'a Request,
-    /// The request's session cookie.
-    pub(crate) claim: Claim<'a>,
     pub(crate) place: &'a Place<'a>,
     pub(crate) params: &'a Params,
 }
@@ -62,6 +59,7 @@ pub(crate) struct Login<'a> {
 impl Login<'_> {
     pub(crate) async fn respond(&self, deadline: Instant) -> Result<Response> {
         let next = self.params.text("next");
+        let session_id = cookie::get(self.request, &cookie::session_name(self.request));
         let step = async {
             match (self.request.method(), self.place.path, &self.options.oidc) {
                 (&Method::POST, ..) => self.check_password().await,
@@ -70,8 +68,12 @@ impl Login<'_> {
                 (&Method::GET, PROVIDER_LOGOUT, Some(_)) => {
                     let url = self.logout_url();
                     // An ID token may also be a credential, so the dead cookie gets it only once.
-                    self.sessions.logouts.remove(self.claim);
+                    self.sessions.logouts.remove(session_id);
                     redirect(url.as_deref().unwrap_or("/login"), &[])
+                }
+                // A link with another secret path has led here, without the cookie.
+                _ if !next.is_empty() && self.sessions.find(session_id).is_some() => {
+                    redirect(guard::local_url(next), &[])
                 }
                 _ => self.form(next, None),
             }
@@ -86,6 +88,7 @@ impl Login<'_> {
     fn form(&self, next: &str, error: Option<PageError>) -> Result<Response> {
         let status = error.as_ref().map_or(StatusCode::OK, |error| error.status);
         let provider = self.options.oidc.as_ref();
+        let id = cookie::get(self.request, &cookie::session_name(self.request));
         let page = LoginPage {
             base: &self.place.base,
             clusters: &self.place.clusters,
@@ -95,7 +98,7 @@ impl Login<'_> {
             has_passwords: !password_mechanisms(&self.options.login).is_empty(),
             provider_login: provider.map(|_| url(START, &[("next", next)])),
             provider_logout: self.logout_url().filter(|_| self.params.has("out")),
-            has_ended: error.is_none() && !self.claim.value.is_empty() && self.sessions.find(self.claim).is_none(),
+            has_ended: error.is_none() && !id.is_empty() && self.sessions.find(id).is_none(),
             error,
         };
         html(status, &page)
@@ -112,7 +115,7 @@ impl Login<'_> {
     }
 
     fn enter(&self, session: &Session, next: &str, is_https: bool) -> Result<Response> {
-        let cookie = format!("{}={}", cookie::session_name(self.request), session.id.claim().value);
+        let cookie = format!("{}={}", cookie::session_name(self.request), session.id.as_str());
         cookie::set(redirect(guard::local_url(next), &[])?, &cookie, &self.place.base, is_https)
     }
 }

@@ -98,7 +98,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let limits = milena_http::Options { memory: resources.budget.share(Use::HttpBodies).clone(), ..Default::default() };
     let server = Server::start(listener, limits, Arc::new(move |request| served.handle(request)))?;
 
-    let url = format!("http://{}{}", server.address(), arguments.path_prefix.as_str());
+    let bound = server.address();
+    let address = if bound.ip().is_unspecified() { format!("localhost:{}", bound.port()) } else { bound.to_string() };
+    let url = format!("http://{address}{}", arguments.path_prefix.as_str());
     let token_url = console.token_url(&url);
     if !server.address().ip().is_loopback() {
         match token_url {

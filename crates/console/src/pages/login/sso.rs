@@ -10,7 +10,7 @@ use crate::audit::FailedLogin;
 use crate::context::redirect;
 use crate::error::{PageError, Result};
 use crate::oidc::{Attempt, CALLBACK, MAX_ATTEMPT_SECONDS, OidcProvider};
-use crate::{cookie, guard};
+use crate::{cookie, guard, secret_path};
 
 /// The cookie and the redirect must fit nginx's 4 KiB of headers.
 const MAX_NEXT_BYTES: usize = 1000;
@@ -19,7 +19,8 @@ impl Login<'_> {
     /// This is a link, because the content security policy lets no form lead to another site.
     pub(super) async fn leave_for(&self, provider: &Arc<OidcProvider>) -> Result<Response> {
         let path = format!("{}{CALLBACK}", self.place.base);
-        let implied = || guard::origin(self.request, &self.options.hosts) + &path;
+        // The provider knows only the plain path, from which the browser finds its secret one.
+        let implied = || guard::origin(self.request, &self.options.hosts) + secret_path::split(&path).1;
         let next = self.params.get("next").filter(|next| next.len() <= MAX_NEXT_BYTES).map_or("/", guard::local_url);
         let attempt = Attempt::new(provider.redirect_url().map_or_else(implied, str::to_owned), next);
         let response = redirect(provider.authorization_url(&attempt).await?.as_str(), &[])?;
@@ -62,7 +63,8 @@ impl Login<'_> {
 
     /// The provider's logout page, with the ID token if this browser has just logged out of the console.
     pub(super) fn logout_url(&self) -> Option<String> {
-        let id_token = self.sessions.logouts.id_token(self.claim);
+        let session_id = cookie::get(self.request, &cookie::session_name(self.request));
+        let id_token = self.sessions.logouts.id_token(session_id);
         self.options.oidc.as_ref()?.logout_url(id_token.as_deref()).map(String::from)
     }
 

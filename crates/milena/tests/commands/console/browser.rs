@@ -160,12 +160,21 @@ fn register_and_compare_schemas(browser: &Browser, site: &Site) {
 
 fn log_in_and_out(browser: &Browser) {
     let (_server, site) = Site::embedded(access::with_sasl());
-    browser.open(&site, "/acls");
+    // Whoever has made the link knows its path.
+    let known = "/~00000000-0000-0000-0000-000000000000/acls";
+    browser.open(&site, known);
+    browser.wait("$('[name=user]')");
     browser.click("[name=user]");
     browser.press("admin\tsecret\n");
     browser.wait_for_text("main", "No ACLs found");
-    browser.click("[action='/logout'] button");
-    browser.wait("location.pathname == '/login'");
+    assert_eq!(["/acls", known].map(|path| browser.cookies_for_another_port(path)), [json!([]), json!([])]);
+
+    for link in ["/acls", known] {
+        browser.open(&site, link);
+        browser.wait_for_text("main", "No ACLs found");
+    }
+    browser.click("[action$='/logout'] button");
+    browser.wait("location.pathname.endsWith('/login')");
 }
 
 fn read_hex_dumps(browser: &Browser, site: &Site) {

@@ -58,7 +58,6 @@ fn a_console_with_credentials_serves_only_the_holder_of_its_token() {
     stranger.request("POST", "/topics", &[], &format!("topic=u&csrf={}", site.token("/topics"))).assert(403, DENIAL);
 
     // A browser sends the cookies of all ports of a host.
-    stranger.get(&format!("/?token={}", site.cookie.split_once('=').unwrap().1)).assert(403, DENIAL);
     let mut other = standalone(&server, &option);
     other.get(&format!("/?token={token}")).assert(403, DENIAL);
     let other_token = token_in(&other.next_line());
@@ -135,6 +134,13 @@ fn a_browser_enters_with_the_token_and_confirms_a_lockout() {
 
     browser.open(&site, &format!("/acls?token={token}"));
     browser.wait("location.search == '' && $('.danger')");
+    assert_eq!(browser.cookies_for_another_port("/acls"), json!([]));
+
+    // A bookmark needs no token, and neither does the link of another browser.
+    for link in ["/acls#main", "/~00000000-0000-0000-0000-000000000000/acls#main"] {
+        browser.open(&site, link);
+        browser.wait("location.hash == '#main' && $('.danger')");
+    }
     browser.eval("(confirm = () => true, prompt = text => text.split('`')[1], true)").unwrap();
     browser.click(".danger");
     browser.wait_for_text("main", "No ACLs found");

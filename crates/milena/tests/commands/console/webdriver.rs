@@ -93,6 +93,12 @@ impl Browser {
         );
     }
 
+    /// The cookies that another web server of this machine would get at this path.
+    pub(super) fn cookies_for_another_port(&self, path: &str) -> Value {
+        let params = json!({ "urls": [format!("http://127.0.0.1:1{path}")] });
+        self.call("goog/cdp/execute", &json!({ "cmd": "Network.getCookies", "params": params }))["cookies"].take()
+    }
+
     /// The script errors and policy violations since the last call.
     pub(super) fn errors(&self) -> Vec<Value> {
         let log = self.call("se/log", &json!({ "type": "browser" }));
