@@ -3,7 +3,6 @@
 
 mod body;
 mod host;
-mod local_user;
 mod memory;
 mod server;
 mod socket;
@@ -16,11 +15,10 @@ pub use body::Body;
 use bytes::Bytes;
 pub use host::{host, is_allowed_host, is_same_origin};
 use hyper::header::HeaderValue;
-pub use hyper::{HeaderMap, Method, StatusCode, header};
-pub use local_user::LocalUser;
+pub use hyper::{HeaderMap, Method, StatusCode, Version, header};
 pub use memory::hold;
 use rustls::pki_types::CertificateDer;
-pub use server::{Options, Server, TlsFailureHook, TlsSource};
+pub use server::{MAX_BODY_BYTES, Options, Server, TlsFailureHook, TlsSource};
 
 /// A request with its whole body. Its extensions hold a [`Peer`], and an `Arc` of its [`Connection`].
 pub type Request = hyper::Request<Bytes>;
@@ -45,8 +43,6 @@ pub struct Peer {
 pub struct Connection {
     /// The client's verified certificate chain, if it has sent one.
     pub certificates: Vec<CertificateDer<'static>>,
-    /// See [`LocalUser::of`].
-    pub user: LocalUser,
 }
 
 /// A response whose content type browsers must not guess.

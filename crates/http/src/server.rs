@@ -26,10 +26,10 @@ use tokio_rustls::server::TlsStream;
 
 use crate::memory::{self, Buffers, CONNECTION_BYTES, INCLUDED_BYTES, MAX_BUFFER_BYTES, Metered, Stream, TLS_BYTES};
 use crate::socket::Socket;
-use crate::{Body, Connection, Handler, LocalUser, Peer, Request, Response, StatusCode, text};
+use crate::{Body, Connection, Handler, Peer, Request, Response, StatusCode, text};
 
-/// It fits the smallest share.
-const MAX_BODY_BYTES: usize = 4 << 20;
+/// The default limit of a body. It fits the smallest share.
+pub const MAX_BODY_BYTES: usize = 4 << 20;
 /// The connections of one listener take at most one such part of the share.
 const CONNECTIONS_DIVISOR: usize = 4;
 /// A listener has this many also when the share is used up, so that no other listener can fail the probes.
@@ -66,6 +66,9 @@ pub struct Options {
     pub max_connections: usize,
     /// Whether such a connection gets status 503 instead of waiting. With TLS it is only closed.
     pub refuses_when_full: bool,
+    /// Whether a client that has shut down its sending side still gets its response. That looks like a disconnect, so a
+    /// handler then goes on after one.
+    pub allows_half_close: bool,
     /// A larger request body gets status 413.
     pub max_body_bytes: usize,
     /// For connections, the received part of their bodies, and responses. A request that exceeds it gets status 503.
@@ -85,6 +88,7 @@ impl Default for Options {
             on_tls_failure: None,
             max_connections: 128,
             refuses_when_full: false,
+            allows_half_close: false,
             max_body_bytes: MAX_BODY_BYTES,
             memory: Budget::default().share(Use::HttpBodies).clone(),
             io_timeout: Duration::from_secs(30),
@@ -102,6 +106,7 @@ impl Options {
             StatusCode::SERVICE_UNAVAILABLE => {
                 "The memory for HTTP has no space for this request or its response.".to_owned()
             }
+            StatusCode::NOT_IMPLEMENTED => "The only Transfer-Encoding is chunked.".to_owned(),
             _ => status.canonical_reason().unwrap_or_default().to_owned(),
         }
     }
@@ -242,7 +247,7 @@ fn is_idle(activity: &Weak<Cell<Instant>>) -> bool {
 
 async fn serve(socket: Socket, address: SocketAddr, buffers: &Buffers, shared: &Shared) -> io::Result<()> {
     let options = &shared.options;
-    let mut connection = Connection { certificates: Vec::new(), user: LocalUser::between(address, socket.address()?) };
+    let mut connection = Connection::default();
     let activity = &socket.activity();
     let stream: Box<dyn Stream> = match &options.tls {
         Some(config) => {
@@ -276,6 +281,7 @@ async fn serve(socket: Socket, address: SocketAddr, buffers: &Buffers, shared: &
         .timer(TokioTimer::new())
         .header_read_timeout(options.io_timeout)
         .max_buf_size(MAX_BUFFER_BYTES)
+        .half_close(options.allows_half_close)
         .writev(true);
     builder.serve_connection(TokioIo::new(Metered { stream, buffers }), service).await.map_err(io::Error::other)
 }
@@ -291,6 +297,12 @@ async fn handshake(socket: Socket, config: &TlsSource) -> io::Result<TlsStream<S
 async fn respond(request: hyper::Request<Incoming>, buffers: &Buffers, shared: &Shared) -> Response {
     let Shared { options, handler } = shared;
     let (head, body) = request.into_parts();
+    // hyper decodes only the chunks, and would pass on a body that has a further coding.
+    let codings = head.headers.get_all(header::TRANSFER_ENCODING);
+    if codings.iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
+        return closing((options.error_response)(StatusCode::NOT_IMPLEMENTED));
+    }
+
     let mut lease = options.memory.empty();
     let body = match timeout(options.io_timeout, read_body(body, &mut lease, buffers, options)).await {
         Ok(Ok(body)) => body,

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, ready};
@@ -38,11 +37,6 @@ impl Socket {
     pub(crate) async fn first_byte(&self) -> io::Result<Activity> {
         self.stream.peek(&mut [0]).await?;
         Ok(Rc::clone(&self.activity))
-    }
-
-    /// The server's end.
-    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
-        self.stream.local_addr()
     }
 
     pub(crate) fn activity(&self) -> Weak<Cell<Instant>> {

@@ -58,6 +58,7 @@ fn bodies_and_headers_are_limited() {
     assert!(receive(send(&server, "/", "content-length: 4\r\n\r\nabcd")).ends_with("\r\n\r\nabcd"));
     for (rest, status) in [
         ("content-length: 5\r\n\r\n", 413),
+        ("transfer-encoding: gzip, chunked\r\n\r\n0\r\n\r\n", 501),
         ("transfer-encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n", 413),
         ("transfer-encoding: chunked\r\n\r\nx\r\n", 400),
         (&format!("long: {}", "x".repeat(70_000)), 431),
