@@ -154,7 +154,8 @@ pub fn describe_tokens(
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
     let request: DescribeDelegationTokenRequest<'_> = call.request()?;
-    let (mut response, mut budget) = (DescribeDelegationTokenResponse::default(), ResponseBudget::new(call.session));
+    let mut response = DescribeDelegationTokenResponse::default();
+    let mut budget = ResponseBudget::new(call.session);
     let owners: Option<BTreeSet<_>> = request
         .owners
         .as_ref()

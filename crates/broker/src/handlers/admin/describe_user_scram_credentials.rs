@@ -32,7 +32,8 @@ const MECHANISMS: [i8; 2] = [1, 2];
 /// When the request is malformed or the response is too large.
 pub fn describe_user_scram_credentials(call: &Call<'_>, image: &Image, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeUserScramCredentialsRequest<'_> = call.request()?;
-    let (mut counts, mut budget) = (BTreeMap::new(), ResponseBudget::new(call.session));
+    let mut counts = BTreeMap::new();
+    let mut budget = ResponseBudget::new(call.session);
     for user in request.users.iter().flatten() {
         // An error message repeats the name.
         budget.take_with_name(2, &user.name)?;

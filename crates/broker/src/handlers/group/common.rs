@@ -77,7 +77,9 @@ pub(super) async fn describe<D: Described>(
     request: impl Fn(&str) -> Request<'_>,
 ) -> Result<Vec<D>, RequestError> {
     let caller = &session.caller;
-    let (mut groups, mut budget, mut yields) = (Vec::new(), ResponseBudget::new(session), YieldBudget::default());
+    let mut groups = Vec::new();
+    let mut budget = ResponseBudget::new(session);
+    let mut yields = YieldBudget::default();
     for id in ids {
         yields.tick().await;
         let described = async {

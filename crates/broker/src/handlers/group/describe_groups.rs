@@ -33,7 +33,8 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
         let requested: DescribeGroupsRequest<'_> = call.request()?;
         let version = call.header.version;
         let mut groups = Vec::with_capacity(requested.groups.len());
-        let (mut budget, mut yields) = (ResponseBudget::new(call.session), YieldBudget::default());
+        let mut budget = ResponseBudget::new(call.session);
+        let mut yields = YieldBudget::default();
         for id in &requested.groups {
             yields.tick().await;
             let caller = &call.session.caller;

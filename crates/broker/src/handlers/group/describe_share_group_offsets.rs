@@ -46,8 +46,9 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let mut request: DescribeShareGroupOffsetsRequest<'_> = call.request()?;
-        let (mut groups, mut budget, mut yields) =
-            (Vec::new(), ResponseBudget::new(call.session), YieldBudget::default());
+        let mut groups = Vec::new();
+        let mut budget = ResponseBudget::new(call.session);
+        let mut yields = YieldBudget::default();
         let caller = &call.session.caller;
         for requested in &mut request.groups {
             yields.tick().await;

@@ -54,8 +54,9 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
         let version = call.header.version;
         let requested: OffsetFetchRequest<'_> = call.request()?;
         let require_stable = requested.require_stable;
-        let (mut groups, mut budget, mut yields) =
-            (Vec::new(), ResponseBudget::new(call.session), YieldBudget::default());
+        let mut groups = Vec::new();
+        let mut budget = ResponseBudget::new(call.session);
+        let mut yields = YieldBudget::default();
         for group in in_groups(requested, version) {
             yields.tick().await;
             groups.push(fetch(group, require_stable, version, &call.session.caller, &state, &mut budget).await?);

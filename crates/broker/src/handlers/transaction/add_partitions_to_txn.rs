@@ -96,7 +96,8 @@ async fn serve_all<'r>(
     broker: &Caller,
     state: &State,
 ) -> Vec<AddPartitionsToTxnResult<'r>> {
-    let (mut budget, mut submitted) = (YieldBudget::default(), Vec::with_capacity(transactions.len()));
+    let mut budget = YieldBudget::default();
+    let mut submitted = Vec::with_capacity(transactions.len());
     for transaction in transactions {
         budget.tick().await;
         let one = Requested {

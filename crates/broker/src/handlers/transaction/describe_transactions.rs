@@ -24,7 +24,8 @@ fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> Hand
     Box::pin(async move {
         let call = request.call();
         let requested: DescribeTransactionsRequest<'_> = call.request()?;
-        let (mut budget, mut yields) = (ResponseBudget::new(call.session), YieldBudget::default());
+        let mut budget = ResponseBudget::new(call.session);
+        let mut yields = YieldBudget::default();
         let mut transaction_states = Vec::with_capacity(requested.transactional_ids.len());
         for id in &requested.transactional_ids {
             yields.tick().await;
