@@ -12,6 +12,7 @@ pub(crate) mod print;
 mod sample;
 mod to_json;
 
+pub(crate) use self::from_json::Dialect;
 use self::logical::Logical;
 use self::model::{Kind, Schema, TypeId};
 use crate::source::Source;

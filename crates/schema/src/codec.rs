@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::avro::Avro;
+use crate::avro::{Avro, Dialect};
 use crate::json::graph::Graph;
 use crate::json_value::{Json, compact};
 use crate::limits::MAX_VALUES;
@@ -165,14 +165,26 @@ impl Codec {
     /// # Errors
     /// The text is not JSON, or does not match the schema.
     pub fn encode_text(&self, json: &str) -> Result<Encoded<'_>> {
+        self.encode_in(Dialect::Milena, json)
+    }
+
+    /// As [`encode_text`](Self::encode_text), but an Avro record that is valid in Avro's own JSON encoding has that meaning.
+    ///
+    /// # Errors
+    /// Also for a decimal such as `"12.30"`, whose characters would be its bytes.
+    pub fn encode_standard_text(&self, json: &str) -> Result<Encoded<'_>> {
+        self.encode_in(Dialect::Avro, json)
+    }
+
+    fn encode_in(&self, dialect: Dialect, json: &str) -> Result<Encoded<'_>> {
         let _job = self.memory.json_job(json, usize::MAX)?;
         let value =
             if self.format() == Format::Json { parse(json) } else { Json::parse_unicode(json).map_err(of_record) }?;
         let mut payload = Vec::new();
         match &self.schema {
             Schema::Avro(avro) => {
-                let encode = |max_bytes| avro.encode(&value, json.len(), max_bytes, self.id().is_some(), &mut payload);
-                self.memory.convert(json.len(), encode)?;
+                let encode = |max_bytes| avro.encode(&value, dialect, json.len(), max_bytes, self.id().is_some());
+                payload = self.memory.convert(json.len(), encode)?;
             }
             Schema::Protobuf(message) => message.encode(&value, &mut payload)?,
             Schema::Json(graph) => {

@@ -9,7 +9,8 @@ use std::fmt::{self, Display, Formatter, Write};
 
 use indexmap::IndexMap;
 
-pub(crate) use parse::{Comments, compact, parse_documents};
+pub use parse::compact;
+pub(crate) use parse::{Comments, parse_documents};
 pub(crate) use surrogates::escape_surrogates;
 pub use surrogates::replace_lone_surrogates;
 

@@ -27,7 +27,7 @@ mod wire;
 
 pub use codec::{Codec, Decoded, Encoded};
 pub use diff::{DiffLine, diff};
-pub use json_value::{indent_json, replace_lone_surrogates};
+pub use json_value::{compact as compact_json, indent_json, replace_lone_surrogates};
 pub use level::Level;
 pub use memory::{Job, Memory};
 pub use origin::Origin;

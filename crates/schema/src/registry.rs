@@ -3,7 +3,7 @@
 mod cache;
 mod http;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -143,8 +143,16 @@ impl RegistryClient {
     /// # Errors
     /// The schema cannot be loaded.
     pub fn by_id(&self, id: SchemaId, subject: &str) -> Result<Codec> {
+        self.recent_by_id(id, subject, Duration::MAX)
+    }
+
+    /// As [`by_id`](Self::by_id), for a writer, which must notice within `max_age` that the schema has been deleted.
+    ///
+    /// # Errors
+    /// The schema cannot be loaded.
+    pub fn recent_by_id(&self, id: SchemaId, subject: &str, max_age: Duration) -> Result<Codec> {
         let key = Key { client: self.id, id, subject: subject.to_owned() };
-        if let Some(cached) = self.cache.get(&key, Instant::now()) {
+        if let Some(cached) = self.cache.get(&key, Instant::now(), max_age) {
             return cached;
         }
         let loaded = self.load_id(id, subject);

@@ -1,8 +1,12 @@
 //! Writes JSON in Avro's binary encoding. Unknown fields, and integers and decimals that do not fit, are errors.
 
+mod union;
+
+use bigdecimal::{BigDecimal, ToPrimitive};
 use indexmap::IndexMap;
 
-use super::logical::{Logical, sign_extend};
+use self::union::Fit;
+use super::logical::{Logical, parse_decimal, sign_extend};
 use super::model::{Field, Kind, TypeId};
 use super::{Avro, read_long, write_bytes, write_long};
 use crate::json_value::{Json, Object};
@@ -16,36 +20,57 @@ const STEPS_PER_BYTE: usize = 16;
 /// Maximum symbols or branches that an error lists.
 const MAX_LISTED: usize = 30;
 
+/// How JSON is read where Milena's form differs from Avro's.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Dialect {
+    /// The form that decoding gives, with its conveniences.
+    Milena,
+    /// As Java's `JsonDecoder`: each field is given, each branch is named, and logical types are their underlying ones. A
+    /// record that it rejects is read in Milena's form.
+    Avro,
+}
+
 impl Avro {
     /// `bytes` is the size of the value's text. `is_framed` is whether the record has a schema id.
     pub(crate) fn encode(
         &self,
         value: &Json,
+        dialect: Dialect,
         bytes: usize,
         max_bytes: usize,
         is_framed: bool,
-        record: &mut Vec<u8>,
-    ) -> Result<()> {
+    ) -> Result<Vec<u8>> {
         let mut writer = Writer {
             avro: self,
+            dialect,
             out: Vec::new(),
             path: Vec::new(),
             steps_left: MAX_STEPS + STEPS_PER_BYTE * bytes,
             max_bytes,
             in_default: false,
+            fit: None,
+            ambiguity: None,
         };
-        writer.value(value, self.schema.root)?;
-        let mut payload = &writer.out[..];
-        if is_framed && self.is_bytes() {
-            read_long(&mut payload);
+        match writer.value(value, self.schema.root) {
+            Err(_) if dialect == Dialect::Avro && writer.steps_left > 0 => {
+                return self.encode(value, Dialect::Milena, bytes, max_bytes, is_framed);
+            }
+            outcome => outcome?,
         }
-        record.extend_from_slice(payload);
-        Ok(())
+        writer.ambiguity.map_or(Ok(()), Err)?;
+
+        if is_framed && self.is_bytes() {
+            let mut payload = &writer.out[..];
+            read_long(&mut payload);
+            return Ok(payload.to_vec());
+        }
+        Ok(writer.out)
     }
 }
 
 struct Writer<'a> {
     avro: &'a Avro,
+    dialect: Dialect,
     out: Vec<u8>,
     /// The field names, keys and indexes that lead to the current value.
     path: Vec<String>,
@@ -53,6 +78,10 @@ struct Writer<'a> {
     max_bytes: usize,
     /// Whether the current value is a default from the schema, which writes a decimal as its bytes.
     in_default: bool,
+    /// While a union compares its branches: the worst fit of a value in the current one.
+    fit: Option<Fit>,
+    /// A decimal that has a meaning in both dialects. It counts only if the whole record has.
+    ambiguity: Option<SchemaError>,
 }
 
 impl Writer<'_> {
@@ -76,6 +105,9 @@ impl Writer<'_> {
         }
         match (&self.avro.schema[id].kind, value) {
             (Kind::Union(branches), _) => self.union(value, id, branches),
+            (Kind::Record(fields), Json::Object(given)) if self.dialect == Dialect::Avro => {
+                self.whole_record(given, id, fields)
+            }
             (Kind::Record(fields), Json::Object(given)) => self.record(given, id, fields),
             (Kind::Array(item_type), Json::Array(items)) => {
                 write_long(items.len() as i64, &mut self.out);
@@ -95,7 +127,12 @@ impl Writer<'_> {
                 self.out.extend(entries.first().map(|_| 0));
                 Ok(())
             }
-            _ => self.scalar(value, id).ok_or_else(|| self.expected(id)),
+            _ => {
+                self.scalar(value, id).ok_or_else(|| self.expected(id))?;
+                self.note_fit(value, id);
+                self.note_ambiguity(value, id);
+                Ok(())
+            }
         }
     }
 
@@ -119,41 +156,49 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Takes the branch that the value names, as in `{"string": "a"}`, or the first that fits.
-    fn union(&mut self, value: &Json, id: TypeId, branches: &[TypeId]) -> Result<()> {
-        let avro = self.avro;
-        let wrapper = value.as_object().filter(|object| object.len() == 1).and_then(Object::first);
-        let named = wrapper.and_then(|(tag, inner)| {
-            let is_named = |&branch: &TypeId| avro.tag(branch) == tag || avro.schema[branch].full_name() == tag;
-            Some((branches.iter().position(is_named)?, inner))
-        });
-        // A bare string stays a string, even if it could be read as a date.
-        let is_text = value.as_str().is_some() && branches.iter().any(|&branch| avro.tag(branch) == "string");
-        let may_fit = |branch: TypeId| match avro.logical_types[branch.0] {
-            Some(Logical::Temporal(..) | Logical::Uuid) if is_text => false,
-            _ => avro.is_null(branch) == matches!(value, Json::Null),
-        };
-        let plain = (0..branches.len()).filter(|&index| may_fit(branches[index])).map(|index| (index, value));
-        // The form that decoding gives comes first, so that a record survives a round trip.
-        let is_tagged = avro.is_tagged(branches);
-        let start = self.out.len();
-        let mut cause = None;
-        for (index, value) in named.filter(|_| is_tagged).into_iter().chain(plain).chain(named.filter(|_| !is_tagged)) {
-            self.out.truncate(start);
-            write_long(index as i64, &mut self.out);
-            match self.value(value, branches[index]) {
-                Err(error) if self.steps_left > 0 => cause = cause.or(Some(error)),
-                outcome => return outcome,
-            }
+    /// Takes each field by its name, and no default. As in Java, an alias counts only if it follows the earlier fields.
+    fn whole_record(&mut self, given: &Object, id: TypeId, fields: &IndexMap<String, Field>) -> Result<()> {
+        if given.len() != fields.len() {
+            return Err(self.expected(id));
         }
-        Err(cause.filter(|_| named.is_some() || !is_tagged).unwrap_or_else(|| self.expected(id)))
+
+        let mut read = 0;
+        for (name, field) in fields {
+            let aliases = field.aliases.iter().filter(|alias| !fields.contains_key(*alias));
+            let by_alias = || aliases.filter_map(|alias| given.get_index_of(alias)).find(|at| *at >= read);
+            let at = given.get_index_of(name).or_else(by_alias).ok_or_else(|| self.expected(id))?;
+            read = read.max(at + 1);
+            self.child(name.clone(), &given[at], field.type_id)?;
+        }
+        Ok(())
+    }
+
+    /// `"12.30"` is five bytes to Avro, but hardly to its sender.
+    fn note_ambiguity(&mut self, value: &Json, id: TypeId) {
+        let has_point =
+            |text: &str| text.as_bytes().windows(3).any(|it| matches!(it, [b'0'..=b'9', b'.', b'0'..=b'9']));
+        if self.dialect == Dialect::Avro
+            && matches!(self.avro.logical_types[id.0], Some(Logical::Decimal { .. } | Logical::BigDecimal))
+            && let Some(text) =
+                value.as_str().filter(|text| has_point(text) && text.bytes().all(|it| matches!(it, b' '..=b'~')))
+        {
+            self.ambiguity = Some(self.error(&format!(
+                "the decimal \"{text:.50}\" is ambiguous, because Avro's JSON has a decimal's bytes in a string; \
+                 send it as a JSON number, without quotes"
+            )));
+        }
     }
 
     fn scalar(&mut self, value: &Json, id: TypeId) -> Option<()> {
-        let logical = self.avro.logical_types[id.0].filter(|_| !self.in_default);
-        let is_decimal = matches!(self.avro.logical_types[id.0], Some(Logical::Decimal { .. }));
-        let integer = || value.as_i64().or_else(|| logical?.parse_integer(value.as_str()?));
-        let special = value.as_str().filter(|text| ["NaN", "Infinity", "-Infinity"].contains(text));
+        let is_milenas = self.dialect == Dialect::Milena;
+        let declared = self.avro.logical_types[id.0].filter(|_| is_milenas);
+        let is_decimal = matches!(declared, Some(Logical::Decimal { .. }));
+        let logical = declared.filter(|_| !self.in_default);
+        let integer = || match value {
+            Json::Number(digits) => digits.parse().ok().or_else(|| whole_number(digits)),
+            _ => logical?.parse_integer(value.as_str()?),
+        };
+        let special = value.as_str().filter(|text| is_milenas && ["NaN", "Infinity", "-Infinity"].contains(text));
         let float = value.as_number().or(special);
         let out = &mut self.out;
         match (&self.avro.schema[id].kind, value) {
@@ -185,7 +230,7 @@ impl Writer<'_> {
         };
         let expected = match (&self.avro.schema[id].kind, self.avro.logical_types[id.0]) {
             (_, Some(Logical::Decimal { precision, scale })) => {
-                format!("a decimal string with precision {precision} and scale {scale}")
+                format!("a decimal number with precision {precision} and scale {scale}")
             }
             (kind, Some(temporal @ Logical::Temporal(..))) => {
                 format!("{}, or a string such as {}", kind.name(), temporal.format_integer(1).unwrap_or_default())
@@ -197,6 +242,11 @@ impl Writer<'_> {
         };
         self.error(&format!("expected {expected}"))
     }
+}
+
+/// Many senders have only one type of number, and write 12 as `12.0` or `1.2e1`.
+fn whole_number(digits: &str) -> Option<i64> {
+    parse_decimal(digits).filter(BigDecimal::is_integer)?.to_i64()
 }
 
 /// The text of a logical type, or else a string with a character for each byte.

@@ -186,7 +186,7 @@ fn decimal(unscaled: &[u8], scale: i64) -> Option<BigDecimal> {
     (unscaled.bits() <= 4 * MAX_DIGITS && scale.unsigned_abs() <= MAX_DIGITS).then(|| BigDecimal::new(unscaled, scale))
 }
 
-fn parse_decimal(text: &str) -> Option<BigDecimal> {
+pub(super) fn parse_decimal(text: &str) -> Option<BigDecimal> {
     let number: BigDecimal = Some(text).filter(|text| text.len() as u64 <= 2 * MAX_DIGITS)?.parse().ok()?;
     (number.fractional_digit_count().unsigned_abs() <= MAX_DIGITS).then_some(number)
 }

@@ -40,7 +40,10 @@ impl Json {
 }
 
 /// Removes spaces and needless escapes. It builds no tree, which could take 50 times the memory of the text.
-pub(crate) fn compact(text: &str) -> Result<String> {
+///
+/// # Errors
+/// The text is not JSON, or is too deeply nested.
+pub fn compact(text: &str) -> Result<String> {
     let mut parser = Parser::new(text, usize::MAX);
     let mut out = String::with_capacity(text.len());
     parser.copy(0, &mut out)?;

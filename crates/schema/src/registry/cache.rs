@@ -56,9 +56,10 @@ impl SchemaCache {
         ClientId(state.clients)
     }
 
-    pub(super) fn get(&self, key: &Key, now: Instant) -> Option<Result<Codec>> {
+    pub(super) fn get(&self, key: &Key, now: Instant, max_age: Duration) -> Option<Result<Codec>> {
         let state = self.state.lock();
-        let is_current = |entry: &&Entry| entry.codec.is_ok() || now < entry.loaded + RETRY_DELAY;
+        let is_current =
+            |entry: &&Entry| now - entry.loaded < if entry.codec.is_ok() { max_age } else { max_age.min(RETRY_DELAY) };
         // An outage would make every other id wait for its own timeout.
         let own = state.entries.iter().filter(|(other, _)| other.client == key.client).map(|(_, entry)| entry);
         let outage = || own.filter(is_current).find(|it| matches!(it.codec, Err(SchemaError::Unavailable(_))));
@@ -95,7 +96,7 @@ mod tests {
         let loaded = Instant::now();
         let key = |client, id| Key { client, id: SchemaId::Id(id), subject: String::new() };
         let failure = |error, bytes| Entry { codec: Err(error), bytes, loaded };
-        let has = |client, id, age| cache.get(&key(client, id), loaded + age).is_some();
+        let has = |client, id, age| cache.get(&key(client, id), loaded + age, Duration::MAX).is_some();
 
         (0..1100).for_each(|id| cache.insert(key(first, id), failure(SchemaError::schema(""), 1)));
         assert_eq!(cache.state.lock().entries.len(), MAX_CACHED);

@@ -1,4 +1,4 @@
-use milena_schema::{Codec, Format, Frame, LogicalTypes, References};
+use milena_schema::{Codec, Encoded, Format, Frame, LogicalTypes, References};
 
 use crate::files::assert_fails;
 
@@ -117,5 +117,40 @@ fn a_loosely_written_decimal_is_a_decimal() {
         let field = format!(r#"{{"name": "x", "type": {{{base}, {decimal}}}, "default": "\u00ff", "order": null}}"#);
         let codec = avro(&format!(r#"{{"type": "record", "name": "R", "fields": [{field}]}}"#));
         assert_eq!(readable(&codec, &encode(&codec, "{}")), r#"{"x":"-0.01"}"#);
+    }
+}
+
+#[test]
+fn a_bare_value_takes_the_branch_that_holds_it() {
+    let record = |name, kind| {
+        format!(r#"{{"type": "record", "name": "{name}", "fields": [{{"name": "x", "type": "{kind}"}}]}}"#)
+    };
+    let records = format!("{}, {}", record("A", "float"), record("B", "double"));
+    let decimal = r#"{"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2}"#;
+    for (branches, json, expected) in [
+        (r#""null", "float", "double""#, "1234567.89", Ok(r#"{"double":1234567.89}"#)),
+        (r#""float", "double""#, "0.1", Ok(r#"{"double":0.1}"#)),
+        (r#""float", "double""#, "0.10000000000000001", Ok(r#"{"double":0.1}"#)),
+        (r#""float", "double""#, "0.5", Ok(r#"{"float":0.5}"#)),
+        (r#""float", "double""#, r#"{"float":1234567.89}"#, Ok(r#"{"float":1234567.9}"#)),
+        (r#""float", "double""#, "0.12345678901234567890123", Err("ambiguous")),
+        (r#""double", "long""#, "9007199254740993", Ok(r#"{"long":9007199254740993}"#)),
+        (r#""long", "double""#, "12.0", Ok(r#"{"double":12.0}"#)),
+        (r#""string", "long""#, "1.2e1", Ok(r#"{"long":12}"#)),
+        (r#""string", "long""#, "12.5", Err("expected string or long")),
+        (r#""int", "float""#, "0.1", Ok(r#"{"float":0.1}"#)),
+        (r#""int", "float""#, "1099511627777", Err("ambiguous")),
+        (r#""null", "float""#, "1234567.89", Ok("1234567.9")),
+        (r#""double", "string""#, r#""NaN""#, Ok(r#"{"string":"NaN"}"#)),
+        (r#""bytes", "string""#, r#""é""#, Ok(r#"{"string":"é"}"#)),
+        (&format!(r#""float", {decimal}"#), "12.34", Ok(r#"{"decimal":"12.34"}"#)),
+        (&format!(r#"{decimal}, "string""#), r#""007""#, Ok(r#"{"string":"007"}"#)),
+        (&records, r#"{"x":1234567.89}"#, Ok(r#"{"B":{"x":1234567.89}}"#)),
+    ] {
+        let codec = avro(&format!("[{branches}]"));
+        match expected {
+            Ok(text) => assert_eq!(readable(&codec, &encode(&codec, json)), text, "{branches}: {json}"),
+            Err(cause) => assert_fails(codec.encode_text(json).map(Encoded::with_prefix), cause),
+        }
     }
 }

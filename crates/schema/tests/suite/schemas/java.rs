@@ -1,14 +1,12 @@
 //! Compares Avro texts and verdicts with those of Apache Avro's Java library.
 
-use std::process::Command;
-
 use milena_schema::{Direction, Format, ParsedSchema, Policy, References};
 use milena_testkit::recording::Recording;
-use milena_testkit::tool::Tool;
-use milena_testkit::{cache, rounds};
+use milena_testkit::rounds;
 use twox_hash::XxHash32;
 
 use super::{avro, generate, quoted, rows};
+use crate::avro_json::java_outcomes;
 
 /// A case's id is the digest of its pair.
 const RECORDING: Recording = Recording {
@@ -53,21 +51,6 @@ fn outcome(pair: &[String; 2]) -> String {
     cells.join("\t")
 }
 
-fn java_outcomes(pairs: &[[String; 2]]) -> Vec<String> {
-    let dir = tempfile::tempdir().unwrap();
-    let classes = format!("{}/*:.", Tool::Avro.find().unwrap().display());
-    let run = |program: &str, args: &[&str]| {
-        let output = Command::new(program).current_dir(&dir).args(["-cp", &classes]).args(args).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
-    };
-    let source = cache::repository().join("compat/avro/AvroVerdicts.java");
-    std::fs::write(dir.path().join("pairs"), pairs.as_flattened().join("\n")).unwrap();
-    run("javac", &["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-d", ".", source.to_str().unwrap()]);
-    let printed = run("java", &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "AvroVerdicts", "pairs"]);
-    printed.lines().map(str::to_owned).collect()
-}
-
 /// `form` converts an outcome to the form of those in `java`.
 fn assert_same_outcomes(pairs: &[[String; 2]], java: &[String], form: fn(&str) -> String) {
     assert_eq!(java.len(), pairs.len());
@@ -100,7 +83,7 @@ fn avro_texts_and_verdicts_are_the_recorded_ones() {
 #[ignore = "needs Apache Avro"]
 fn apache_avro_has_the_same_texts_and_verdicts() {
     let all = pairs(RECORDED_SEEDS * rounds());
-    let java = java_outcomes(&all);
+    let java = java_outcomes("AvroVerdicts", &all);
     let live: Vec<_> = pairs(RECORDED_SEEDS).iter().zip(&java).map(|(pair, line)| (id(pair), abridged(line))).collect();
     RECORDING.check(&live).unwrap();
     assert_same_outcomes(&all, &java, str::to_owned);
