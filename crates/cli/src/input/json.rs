@@ -13,9 +13,10 @@ use std::sync::Once;
 use anyhow::{Context, Error, Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use indexmap::IndexMap;
 use milena_operations::numbers::NumberType;
 use milena_operations::record_json::{INTERNAL, UNDECODED};
-use milena_schema::{Origin, Part};
+use milena_schema::{Origin, Part, compact_json};
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -39,7 +40,8 @@ struct Line<'l> {
     value_base64: Option<Cow<'l, str>>,
     key_schema: Option<Value>,
     value_schema: Option<Value>,
-    headers: Option<Value>,
+    #[serde(borrow)]
+    headers: Option<&'l RawValue>,
     partition: Option<i32>,
     timestamp: Option<i64>,
     #[serde(rename = "topic")]
@@ -174,35 +176,38 @@ fn decoded(text: &str) -> Result<Cow<'static, [u8]>, String> {
     STANDARD.decode(text).map(Cow::Owned).map_err(|reason| reason.to_string())
 }
 
-fn headers<'l>(value: Value) -> Result<InputHeaders<'l>, String> {
-    match value {
-        Value::Null => Ok(SmallVec::new()),
-        Value::Object(fields) => Ok(fields.into_iter().map(|(key, value)| (key.into(), field(value))).collect()),
-        Value::Array(items) => items.into_iter().map(item).collect(),
-        _ => Err("headers: neither an object nor a list".to_owned()),
+fn headers(json: &RawValue) -> Result<InputHeaders<'_>, String> {
+    let text = json.get();
+    if text.starts_with('[') {
+        let bad = |_| "headers: an item is not {\"key\": …, \"value\": …}".to_owned();
+        let items: Vec<HeaderItem<'_>> = serde_json::from_str(text).map_err(bad)?;
+        return items.into_iter().map(|item| header(item.key, item.value, item.value_base64.as_deref())).collect();
     }
+
+    // Of a repeated name, the first position and the last value count.
+    let Fields(fields) = serde_json::from_str(text).map_err(|_| "headers: neither an object nor a list")?;
+    let fields = IndexMap::<_, _>::from_iter(fields).into_iter();
+    fields.map(|(key, json)| header(key, Some(json).filter(|json| json.get() != "null"), None)).collect()
 }
 
-fn item<'l>(item: Value) -> Result<InputHeader<'l>, String> {
-    let bad = || "headers: an item is not {\"key\": …, \"value\": …}".to_owned();
-    let Value::Object(mut fields) = item else { return Err(bad()) };
-    let Some(Value::String(key)) = fields.remove("key") else { return Err(bad()) };
-    let value = match (fields.remove("value"), fields.remove("value_base64")) {
-        (None, Some(Value::String(text))) => {
-            Some(decoded(&text).map_err(|reason| format!("headers: {key}: {reason}"))?)
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HeaderItem<'l> {
+    key: String,
+    #[serde(borrow)]
+    value: Option<&'l RawValue>,
+    value_base64: Option<String>,
+}
+
+fn header<'l>(key: String, json: Option<&'l RawValue>, base64: Option<&str>) -> Result<InputHeader<'l>, String> {
+    let value = match json.map(RawValue::get).filter(|text| text.starts_with(['{', '['])) {
+        Some(text) if base64.is_none() => {
+            compact_json(text).map(|text| Some(text.into_bytes().into())).map_err(|error| error.to_string())
         }
-        (value, None) => value.and_then(field),
-        _ => return Err(bad()),
+        _ => bytes("value", json, base64),
     };
-    if fields.is_empty() { Ok((key.into(), value)) } else { Err(bad()) }
-}
-
-fn field(value: Value) -> Option<Cow<'static, [u8]>> {
-    match value {
-        Value::Null => None,
-        Value::String(text) => Some(Cow::Owned(text.into_bytes())),
-        other => Some(Cow::Owned(other.to_string().into_bytes())),
-    }
+    let value = value.map_err(|reason| format!("headers: {key}: {reason}"))?;
+    Ok((key.into(), value))
 }
 
 #[cfg(test)]
@@ -250,9 +255,9 @@ mod tests {
         let object = read(br#"{"headers":{"a":"1","b":null}}"#).unwrap();
         assert_eq!(object.headers[..], expected[..2]);
         let compact = read(br#"{"headers":{"a":"x","b":{"c": 1},"a":1.50}}"#).unwrap();
-        assert_eq!(compact.headers[..], [("a".into(), owned("1.5")), ("b".into(), owned(r#"{"c":1}"#))]);
+        assert_eq!(compact.headers[..], [("a".into(), owned("1.50")), ("b".into(), owned(r#"{"c":1}"#))]);
         let listed = read(br#"{"headers":[{"key":"a","value":[1.50, 2]}]}"#).unwrap();
-        assert_eq!(listed.headers[..], [("a".into(), owned("[1.5,2]"))]);
+        assert_eq!(listed.headers[..], [("a".into(), owned("[1.50,2]"))]);
         for bad in [r#"{"headers":1}"#, r#"{"headers":[1]}"#, r#"{"headers":[{"key":"a","x":1}]}"#] {
             assert!(read(bad.as_bytes()).unwrap_err().starts_with("headers: "), "{bad}");
         }
