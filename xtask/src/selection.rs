@@ -8,12 +8,14 @@ use milena_system_tests::{Build, Part, Test};
 use milena_testkit::tool::Tool;
 
 /// The crates' ignored tests that are not in the default part, by the end of their names.
-const CRATE_TESTS: [(Part, &str); 13] = [
+const CRATE_TESTS: [(Part, &str); 15] = [
     (Part::Compatibility, "a_state_file_is_applied_to_apache_kafka"),
     (Part::Compatibility, "apache_avro_has_the_same_texts_and_verdicts"),
+    (Part::Compatibility, "apache_avro_stores_the_same_records"),
     (Part::Compatibility, "apache_kafka_has_the_same_metadata_shell"),
     (Part::Compatibility, "azure_conforms_and_names_wrong_settings_on_azurite"),
     (Part::Compatibility, "sessions_outlast_their_first_token_unless_the_provider_ends_them"),
+    (Part::Compatibility, "syslog_ng_ships_each_line_once_with_the_manuals_settings"),
     (Part::Compatibility, "the_audit_log_is_the_same_under_kafkas_controller"),
     (Part::Compatibility, "the_commands_manage_kafkas_share_and_streams_groups"),
     (Part::Compatibility, "the_console_works_with_apache_kafka"),
@@ -68,7 +70,9 @@ impl Selection {
         // An `#[ignore]` names its tools only as text.
         let of_crates: &[Tool] = match self.part {
             Some(Part::Default) => &[Tool::Azurite, Tool::Chromium, Tool::Clippy, Tool::Nginx, Tool::OidcProvider],
-            Some(Part::Compatibility) => &[Tool::Avro, Tool::KafkaShell, Tool::Minio, Tool::OidcProvider],
+            Some(Part::Compatibility) => {
+                &[Tool::Avro, Tool::KafkaShell, Tool::Minio, Tool::OidcProvider, Tool::SyslogNg]
+            }
             _ => &[],
         };
         self.system_tests

@@ -104,6 +104,8 @@ pub use metadata::{Broker, Metadata, Partition, Topic};
 pub use milena_protocol as protocol;
 pub use milena_records::{Compression, Headers, TimestampType};
 pub use milena_rpc::AuthenticationCause;
+#[doc(hidden)]
+pub use producer::ProducerIdAndEpoch;
 pub use producer::{
     Acks, Delivery, GroupMetadata, Header, Partitioner, Producer, ProducerBuilder, Record, RecordMetadata, RoundRobin,
     Transaction, partition_of_key,

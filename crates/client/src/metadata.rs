@@ -103,7 +103,8 @@ impl Topic {
     }
 
     /// Marks the topic as stale, because a leader turned out to be wrong or missing.
-    pub(crate) fn expire(&self) {
+    #[doc(hidden)]
+    pub fn expire(&self) {
         self.expired.store(true, Ordering::Relaxed);
     }
 

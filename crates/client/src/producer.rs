@@ -21,6 +21,8 @@ pub use config::{Acks, ProducerBuilder};
 pub use delivery::Delivery;
 pub use partitioner::{Partitioner, RoundRobin, partition_of_key};
 pub use record::{Header, Record, RecordMetadata};
+#[doc(hidden)]
+pub use sequences::ProducerIdAndEpoch;
 pub use transaction::{GroupMetadata, Transaction};
 
 use std::sync::Arc;
@@ -226,10 +228,13 @@ impl Producer {
         Ok(self.0.client.topic(topic, self.0.config.create_topics).await?.partitions.len())
     }
 
-    /// For Milena's REST proxy: partitions a topic's next records by the client's latest metadata. Otherwise the producer
-    /// notices only when it sends them that its own is old.
+    /// For Milena's REST proxy, before the records of a request. They are partitioned by the client's latest metadata;
+    /// otherwise the producer notices only when it sends them that its own is old. Those without a key may go to another
+    /// partition than the last request's.
     #[doc(hidden)]
-    pub fn follow_metadata(&self, topic: &str) {
+    pub fn begin_request(&self, topic: &str) {
+        self.0.accumulator.leave_idle_partition(topic);
+
         let known = self.0.client.known();
         if let Some(topic) = known.topic(topic).filter(|topic| !self.0.accumulator.has_topic(topic)) {
             self.0.accumulator.put_topic(Arc::clone(topic), &known);

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -12,9 +13,10 @@ use serde_json::value::RawValue;
 
 use crate::error::{Code, RestError, Result};
 use crate::format::{self, Format};
-use crate::records::{Entry, Field, Records};
+use crate::json::{compact, compact_key, unquote};
+use crate::lines;
+use crate::records::{Entry, Field, MAX_RECORDS, Records};
 
-const MAX_RECORDS: usize = 50_000;
 const MAX_HEADERS: usize = 1000;
 /// Begins the message of a list that is too long, because serde's errors have no kinds of ours.
 const TOO_MANY: &str = "a list has more than";
@@ -53,7 +55,8 @@ struct Parser<'a> {
     format: Format,
     records: Records,
     reserve: Reserve<'a>,
-    reserved: usize,
+    /// The sum of [`Entry::size`].
+    entry_bytes: usize,
     /// Why a record has stopped the parser.
     failure: Option<RestError>,
 }
@@ -70,8 +73,8 @@ impl Parser<'_> {
 
         let entry = entry(record, self.format, &mut self.records);
         let entry = entry.map_err(|error| error.code.because(format!("records[{index}]: {}", error.message)))?;
-        self.reserved += entry.size();
-        (self.reserve)(self.reserved)?;
+        self.entry_bytes += entry.size();
+        (self.reserve)(2 * self.records.bytes.capacity() + self.entry_bytes)?;
         self.records.entries.push(entry);
         Ok(())
     }
@@ -95,9 +98,9 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
             match field {
                 BodyField::Records => map.next_value_seed(RecordList(self))?,
                 BodyField::KeySchema => key_text = map.next_value()?,
-                BodyField::KeySchemaId => key_id = map.next_value()?,
+                BodyField::KeySchemaId => key_id = map.next_value::<Integer<_>>()?.0,
                 BodyField::ValueSchema => value_text = map.next_value()?,
-                BodyField::ValueSchemaId => value_id = map.next_value()?,
+                BodyField::ValueSchemaId => value_id = map.next_value::<Integer<_>>()?.0,
             }
         }
 
@@ -142,8 +145,10 @@ struct RecordJson<'a> {
     key: Option<&'a RawValue>,
     #[serde(borrow)]
     value: Option<&'a RawValue>,
-    partition: Option<i32>,
-    timestamp: Option<i64>,
+    #[serde(default)]
+    partition: Integer<i32>,
+    #[serde(default)]
+    timestamp: Integer<i64>,
     #[serde(borrow)]
     headers: Option<Limited<HeaderJson<'a>, MAX_HEADERS>>,
 }
@@ -154,6 +159,28 @@ struct HeaderJson<'a> {
     key: String,
     #[serde(borrow)]
     value: Option<&'a RawValue>,
+}
+
+/// A whole number or null, also as `"12"`, `12.0` or `""`. Templates write those, and Confluent's proxy takes them.
+#[derive(Default)]
+struct Integer<T>(Option<T>);
+
+impl<'de, T: FromStr> Deserialize<'de> for Integer<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        let json = <&RawValue>::deserialize(deserializer)?.get();
+        let digits = json.trim_matches('"').trim();
+        if matches!(digits, "" | "null") {
+            return Ok(Self(None));
+        }
+
+        // A double holds whole numbers below 2^53 exactly, and prints them without a point.
+        let as_double = || digits.parse::<f64>().ok().filter(|it| it.abs() < 2_f64.powi(53))?.to_string().parse().ok();
+        let number =
+            digits.parse().ok().or_else(as_double).ok_or_else(|| {
+                de::Error::custom(format_args!("{json:.50} is not a whole number in the field's range"))
+            })?;
+        Ok(Self(Some(number)))
+    }
 }
 
 /// A list that is refused as soon as it is too long. Its items are much larger than their shortest text.
@@ -190,11 +217,10 @@ pub(crate) fn parse(body: &[u8], media_type: &str, format: Format, reserve: Rese
     // The records' bytes, and their copy in the producer. Until then, a text in another charset takes the copy's place.
     reserve(2 * body.len())?;
     let text = format::text(body, media_type)?;
-    let reserved = 2 * text.len();
-    reserve(reserved)?;
+    reserve(2 * text.len())?;
 
     let records = Records { bytes: Vec::with_capacity(text.len()), entries: Vec::new() };
-    let mut parser = Parser { format, records, reserve, reserved, failure: None };
+    let mut parser = Parser { format, records, reserve, entry_bytes: 0, failure: None };
     let mut json = serde_json::Deserializer::from_str(&text);
     let schemas = json.deserialize_map(&mut parser).and_then(|schemas| json.end().map(|()| schemas));
     let Parser { records, failure, .. } = parser;
@@ -210,8 +236,10 @@ pub(crate) fn parse(body: &[u8], media_type: &str, format: Format, reserve: Rese
     Ok(Parsed { records, schemas })
 }
 
-/// Parses a body in each format, and returns how many of them take it.
+/// Parses a body as lines with a key, and in each format. Returns how many of the formats take it.
 pub fn parse_for_fuzzing(body: &[u8]) -> usize {
+    drop(lines::parse(body, "", Some("records.key"), &mut |_| Ok(())));
+
     [Format::Json, Format::Binary, Format::Text]
         .into_iter()
         .filter(|format| parse(body, "", *format, &mut |_| Ok(())).is_ok())
@@ -230,17 +258,20 @@ fn rejection(error: &serde_json::Error) -> RestError {
 }
 
 fn entry(json: RecordJson<'_>, format: Format, records: &mut Records) -> Result<Entry> {
-    if json.timestamp.is_some_and(|ms| ms < 0) {
+    if json.timestamp.0.is_some_and(|ms| ms < 0) {
         return Err(Code::INVALID.because("the timestamp is negative"));
     }
 
-    let key = field(json.key, "key", format, &mut records.bytes)?;
+    let key = match (json.key, format) {
+        (Some(key), Format::Json | Format::Schema(_)) => Some(records.add_with(|out| compact_key(key.get(), out))),
+        (key, _) => field(key, "key", format, &mut records.bytes)?,
+    };
     let value = field(json.value, "value", format, &mut records.bytes)?;
     let mut headers = Vec::new();
     for header in json.headers.into_iter().flat_map(|list| list.0) {
         headers.push((header.key, field(header.value, "header's value", Format::Binary, &mut records.bytes)?));
     }
-    Ok(Entry { key, value, partition: json.partition, timestamp: json.timestamp, headers })
+    Ok(Entry { key, value, partition: json.partition.0, timestamp: json.timestamp.0, headers })
 }
 
 /// Appends the bytes of a key or a value to `out`.
@@ -258,40 +289,9 @@ fn field(json: Option<&RawValue>, name: &str, format: Format, out: &mut Vec<u8>)
 }
 
 fn string<'j>(json: &'j str, name: &str) -> Result<Cow<'j, str>> {
-    let Some(content) = json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
-        return Err(Code::INVALID.because(format!("the {name} must be a string in this format")));
-    };
-    if !content.contains('\\') {
-        return Ok(content.into());
-    }
-    let unescaped = serde_json::from_str::<String>(json);
-    unescaped.map(Cow::from).map_err(|error| Code::MALFORMED.because(format!("the {name} is not Unicode: {error}")))
-}
-
-/// Appends valid JSON without the whitespace between its tokens.
-fn compact(json: &[u8], out: &mut Vec<u8>) {
-    let mut copied = 0;
-    let mut at = 0;
-    while let Some(&byte) = json.get(at) {
-        if byte.is_ascii_whitespace() {
-            out.extend_from_slice(&json[copied..at]);
-            copied = at + 1;
-        }
-        at += if byte == b'"' { string_length(&json[at..]) } else { 1 };
-    }
-    out.extend_from_slice(&json[copied..]);
-}
-
-/// The length of the valid string that `json` begins with, with both quotes.
-fn string_length(json: &[u8]) -> usize {
-    let mut at = 1;
-    loop {
-        at += memchr::memchr2(b'"', b'\\', &json[at..]).expect("the parser has found the end of the string");
-        if json[at] == b'"' {
-            return at + 1;
-        }
-        at += 2;
-    }
+    let unquoted =
+        unquote(json).ok_or_else(|| Code::INVALID.because(format!("the {name} must be a string in this format")))?;
+    unquoted.map_err(|error| Code::MALFORMED.because(format!("the {name} is not Unicode: {error}")))
 }
 
 #[cfg(test)]
@@ -343,6 +343,8 @@ mod tests {
             (r#"{"records":[{"headers":[{"key":"h","value":"x"}]}]}"#, Some(400)),
             (r#"{"records":[{}],"value_schema_id":1}"#, Some(422)),
             (r#"{"records":[{"key":null,"partition":null,"headers":null}],"key_schema":null}"#, None),
+            (r#"{"records":[{"partition":"1","timestamp":1.7E12},{"partition":0.0}],"key_schema_id":""}"#, None),
+            (r#"{"records":[{"partition":1.5}]}"#, Some(422)),
             (&records(0), Some(422)),
             (&records(MAX_RECORDS), None),
             (&records(MAX_RECORDS + 1), Some(413)),

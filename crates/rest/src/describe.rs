@@ -50,6 +50,29 @@ pub(crate) async fn find(client: &Client, name: &str, create: bool) -> Result<Ar
         .ok_or_else(|| Code::UNAVAILABLE.because("No broker has described the topic in time."))
 }
 
+/// Looks up a topic that is to exist, and takes no cached metadata unless the brokers are silent.
+pub(crate) async fn find_anew(client: &Client, name: &str) -> Result<Arc<Topic>> {
+    client.known().topic(name).inspect(|topic| topic.expire());
+    find(client, name, false).await
+}
+
+/// Looks up a topic that must have these partitions. It may have got them since its metadata was cached.
+pub(crate) async fn find_with(
+    client: &Client,
+    name: &str,
+    create: bool,
+    mut partitions: impl Iterator<Item = i32> + Clone,
+) -> Result<Arc<Topic>> {
+    let topic = find(client, name, create).await?;
+    if partitions.clone().all(|index| topic.partition(index).is_some()) {
+        return Ok(topic);
+    }
+
+    let topic = Box::pin(find_anew(client, name)).await?;
+    partitions.try_for_each(|index| find_partition(&topic, index).map(drop))?;
+    Ok(topic)
+}
+
 pub(crate) fn find_partition(topic: &Topic, index: i32) -> Result<&Partition> {
     let missing = || format!("The topic {} has no partition {index}. It has {}.", topic.name, topic.partitions.len());
     topic.partition(index).ok_or_else(|| Code::NO_PARTITION.because(missing()))

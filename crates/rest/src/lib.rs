@@ -1,23 +1,30 @@
-//! Records over HTTP: the produce half of the REST Proxy's v2 dialect, a route for raw bodies, and a read without state.
+//! Records over HTTP: the produce half of the REST Proxy's v2 dialect, routes for raw bodies and for lines, and a read without state.
 //! The proxy is an ordinary Kafka client with each caller's own credentials, so ACLs, quotas and validation apply unchanged.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `proxy` | the checks of every request |
+//! | `proxy`, `site` | the checks of every request |
 //! | `route` | the paths and their query |
-//! | `logins` | a client for each set of credentials |
-//! | `format`, `body`, `records` | the media types, the parser, and the records that it makes |
+//! | `logins`, `producer_ids` | a client for each set of credentials, and what outlasts it |
+//! | `coding`, `format` | a body's compression and media type |
+//! | `body`, `lines`, `json`, `records` | the two parsers, the spelling of JSON, and the records that they make |
 //! | `schemas` | encodes those records with a schema |
 //! | `produce`, `read`, `describe` | the routes |
+//! | `delivery` | sends the records, and reports their outcomes |
 //! | `shared`, `resources` | the memory and the threads that all requests share, and the end of the last requests |
 
 mod body;
+mod coding;
+mod delivery;
 mod describe;
 mod error;
 mod format;
+mod json;
+mod lines;
 mod logins;
 mod metrics;
 mod produce;
+mod producer_ids;
 mod proxy;
 mod read;
 mod records;
@@ -25,6 +32,7 @@ mod resources;
 mod route;
 mod schemas;
 mod shared;
+mod site;
 
 use std::sync::Arc;
 
@@ -47,8 +55,10 @@ pub struct Options {
     pub registry: Option<Arc<RegistryClient>>,
     /// `auto.create.topics.enable`.
     pub creates_topics: bool,
-    /// The names that the `Host` header may have, besides addresses. `None` allows all.
-    pub hosts: Option<Vec<String>>,
+    /// The names that a webhook's sender may have as its origin.
+    pub hosts: Vec<String>,
+    /// Whether the `Host` header must have one of them too, or an address.
+    pub checks_host: bool,
     /// The node's memory.
     pub memory: Budget,
     /// The node's audit log.

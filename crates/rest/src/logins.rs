@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{Code, RestError, Result};
+use crate::producer_ids::ProducerIds;
 use crate::schemas::MAX_ENCODED_BYTES;
 use crate::{Metrics, Options};
 
@@ -30,7 +31,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how long wrong credentials are refused without an attempt, so that one client's retries keep no other from logging in.
 const REJECTION_TIME: Duration = Duration::from_secs(2);
 const MAX_CONCURRENT_FETCHES: usize = 4;
-/// A deleted topic is noticed within this time.
+/// Keys follow new partitions within this time.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(25);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +51,15 @@ pub(crate) struct Login {
     /// When the cluster last accepted the credentials. `None` without any.
     checked: Mutex<Option<Instant>>,
     /// Once it is open.
-    _memory: Option<Lease>,
+    place: Option<Place>,
+}
+
+/// What a login gets from [`Logins`].
+struct Place {
+    /// Of the credentials.
+    hash: u64,
+    producer_ids: ProducerIds,
+    _memory: Lease,
 }
 
 impl Login {
@@ -65,7 +74,7 @@ impl Login {
             producer: Mutex::default(),
             used: Instant::now().into(),
             checked: has_credentials.then(Instant::now).into(),
-            _memory: None,
+            place: None,
         })
     }
 
@@ -82,6 +91,10 @@ impl Login {
         let builder = builder.set("max.request.size", &(2 * MAX_ENCODED_BYTES).to_string())?;
         let builder =
             builder.batch_size(BATCH_BYTES).linger(Duration::from_millis(1)).delivery_timeout(DELIVERY_TIMEOUT);
+        let builder = match &self.place {
+            Some(place) => place.producer_ids.lend(place.hash, builder),
+            None => builder,
+        };
         Ok(slot.insert(builder.auto_create_topics(false).independent_records().build()?).clone())
     }
 
@@ -139,6 +152,7 @@ pub(crate) struct Logins {
     /// The hashes of the headers, the latest first.
     rejected: Mutex<VecDeque<(u64, Instant)>>,
     hasher: RandomState,
+    producer_ids: ProducerIds,
     memory: Share,
     metrics: Arc<Metrics>,
 }
@@ -150,6 +164,7 @@ impl Logins {
             attempts: Semaphore::new(MAX_CONCURRENT_ATTEMPTS),
             rejected: Mutex::default(),
             hasher: RandomState::new(),
+            producer_ids: ProducerIds::new(&memory),
             memory,
             metrics,
         }
@@ -260,7 +275,9 @@ impl Logins {
         let key = HeaderValue::from_bytes(header.as_bytes()).expect("it is a header's value");
         let mut memory = self.memory.empty();
         memory.resize(LOGIN_BYTES);
-        let login = Arc::clone(open.entry(key).or_insert(Login { _memory: Some(memory), ..login }.into()));
+        let place =
+            Place { hash: self.hasher.hash_one(header), producer_ids: self.producer_ids.clone(), _memory: memory };
+        let login = Arc::clone(open.entry(key).or_insert(Login { place: Some(place), ..login }.into()));
         self.metrics.logins.store(open.len(), Ordering::Relaxed);
         Ok(login)
     }

@@ -1,22 +1,21 @@
 //! The routes that write. A request is parsed and encoded as a whole before anything is sent, so only a broker can fail a
-//! part of it. Status 200 means that every record is committed.
+//! part of it.
 
-use std::io::Write;
 use std::sync::Arc;
-use std::time::Duration;
 
-use milena_client::{Delivery, Error, Producer, RecordMetadata};
+use milena_client::Topic;
 use milena_http::header::{self, HeaderName};
-use milena_http::{Request, Response, StatusCode};
+use milena_http::{MAX_BODY_BYTES, Request, Response};
 use milena_memory::Use;
-use milena_protocol::ErrorCode;
-use serde_json::json;
-use tokio::time::Instant;
+use milena_operations::batches;
+use tokio::runtime::Handle;
 
-use crate::body::{self, Parsed};
-use crate::describe::{find, find_partition};
-use crate::error::{Code, RestError, Result, respond};
+use crate::body::{self, Parsed, Reserve};
+use crate::coding::Coding;
+use crate::delivery::{Detail, Outgoing, find_target, send};
+use crate::error::{Code, Result};
 use crate::format::Format;
+use crate::lines::MAX_KEY_LEVELS;
 use crate::records::{Entry, Records};
 use crate::resources::Reserved;
 use crate::route::Query;
@@ -27,74 +26,117 @@ use crate::shared::Call;
 const MAX_INLINE_BYTES: usize = 128 << 10;
 /// Records of a hundred bytes take about so many times their body. A request waits for that much, and gets more only if it is free.
 const USUAL_GROWTH: usize = 4;
-/// With the delivery timeout, it is below the time of a request. So no record is still retried when its caller repeats it.
-const MAX_PREPARATION: Duration = Duration::from_secs(4);
-/// Further failures get only their error's name, so that the response stays within the request's memory.
-const MAX_EXPLAINED_FAILURES: usize = 100;
-const FINAL_FAILURE: u32 = 50002;
-const RETRIABLE_FAILURE: u32 = 50003;
+/// Logs shrink to about one such part.
+const USUAL_COMPRESSION: usize = 8;
+const KEY_FIELD: &str = "key_field";
 const SECRET_HEADERS: [HeaderName; 3] = [header::AUTHORIZATION, header::PROXY_AUTHORIZATION, header::COOKIE];
-
-/// A request that is ready to be sent.
-struct Outgoing {
-    topic: Arc<str>,
-    records: Records,
-    schema_ids: [Option<u32>; 2],
-    memory: Reserved,
-}
 
 /// `POST /topics/T`, and `POST /topics/T/partitions/P`.
 pub(crate) async fn records(call: &Call<'_>, topic: &str, partition: Option<i32>) -> Result<Response> {
-    let Call { shared, request, .. } = call;
-    check_encoding(request)?;
-    let media_type = request.headers().get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    let format = Format::of(media_type).ok_or_else(|| {
+    let format = Format::of(media_type(call.request)).ok_or_else(|| {
         Code::MEDIA_TYPE.because(format!(
             "The Content-Type must be application/vnd.kafka.F.v2+json, where F is json, text, binary, avro, jsonschema \
-             or protobuf. To store any body as it is, post it to /topics/{topic}/raw."
+             or protobuf. To store any body as it is, post it to /topics/{topic}/raw, or its lines to /topics/{topic}/lines."
         ))
     })?;
 
-    let mut memory = reserve(call, USUAL_GROWTH * request.body().len()).await?;
-    let (mut parsed, mut memory) = if request.body().len() <= MAX_INLINE_BYTES {
-        (body::parse(request.body(), media_type, format, &mut |bytes| memory.grow(bytes))?, memory)
-    } else {
-        let (body, media_type) = (request.body().clone(), media_type.to_owned());
-        let parse = move || Ok((body::parse(&body, &media_type, format, &mut |bytes| memory.grow(bytes))?, memory));
-        shared.parsers.run(parse).await?
-    };
+    let (mut parsed, mut memory) =
+        parse(call, USUAL_GROWTH, move |body, media_type, reserve| body::parse(body, media_type, format, reserve))
+            .await?;
     for entry in &mut parsed.records.entries {
         entry.partition = entry.partition.or(partition);
     }
 
     memory.shrink(parsed.records.size());
-    let topic = check_target(call, topic, &parsed.records).await?;
+    let topic = find_target(call.shared, call.login, topic, &parsed.records).await?;
     let outgoing = match format {
         Format::Schema(format) => Box::pin(encode(call, topic, parsed, format, memory)).await?,
         _ => Outgoing { topic, records: parsed.records, schema_ids: [None; 2], memory },
     };
-    send(call, outgoing).await
+
+    // Fluent Bit takes a response above 4 KiB for a failure, and sends its records again.
+    let agent = call.request.headers().get(header::USER_AGENT);
+    let is_fluent_bit = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Fluent-Bit"));
+    send(call, outgoing, if is_fluent_bit { Detail::Count } else { Detail::Offsets }).await
 }
 
 /// `POST /topics/T/raw`.
 pub(crate) async fn raw(call: &Call<'_>, topic: &str) -> Result<Response> {
-    let request = call.request;
-    check_encoding(request)?;
-    let mut memory = reserve(call, 2 * request.body().len()).await?;
-    memory.grow(2 * request.body().len())?;
+    let mut records = key_and_headers(call.request)?;
+    let add_value = move |body: &[u8], _: &str, reserve: Reserve<'_>| {
+        reserve(records.size() + 2 * body.len())?;
+        records.bytes.reserve_exact(body.len());
+        records.entries[0].value = Some(records.add(body));
+        Ok(records)
+    };
 
+    let (records, memory) = parse(call, 2, add_value).await?;
+    send_plain(call, topic, records, memory, Detail::Offsets).await
+}
+
+/// `POST /topics/T/lines`.
+pub(crate) async fn lines(call: &Call<'_>, topic: &str) -> Result<Response> {
+    // Some senders add parameters of their own, but a misspelled one would lose the keys without a word.
+    let query = Query::of(call.request)?;
+    if let Some(name) = query.names().find(|name| name.starts_with("key") && *name != KEY_FIELD) {
+        return Err(Code::MALFORMED.because(format!("The parameter for the keys is {KEY_FIELD}, and not {name}.")));
+    }
+    let key_field = query.all(KEY_FIELD).last().map(String::from);
+    if key_field.as_ref().is_some_and(|path| path.split('.').count() > MAX_KEY_LEVELS) {
+        return Err(Code::MALFORMED.because(format!("The {KEY_FIELD} has more than {MAX_KEY_LEVELS} levels.")));
+    }
+
+    let split = move |body: &[u8], media_type: &str, reserve: Reserve<'_>| {
+        crate::lines::parse(body, media_type, key_field.as_deref(), reserve)
+    };
+    let (records, memory) = parse(call, USUAL_GROWTH, split).await?;
+    send_plain(call, topic, records, memory, Detail::Count).await
+}
+
+fn media_type(request: &Request) -> &str {
+    request.headers().get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok()).unwrap_or_default()
+}
+
+/// Waits for `growth` times the body in memory, and gives `parser` the plain body and its media type.
+async fn parse<T: Send + 'static>(
+    &Call { shared, request, .. }: &Call<'_>,
+    growth: usize,
+    parser: impl FnOnce(&[u8], &str, Reserve<'_>) -> Result<T> + Send + 'static,
+) -> Result<(T, Reserved)> {
+    let body = request.body();
+    let coding = Coding::of(request)?;
+    let plain_bytes = coding.map_or(body.len(), |_| MAX_BODY_BYTES.min(USUAL_COMPRESSION * body.len()));
+    let budget = &shared.options.memory;
+    let mut memory = Reserved::wait(budget.share(Use::HttpWrites), growth * plain_bytes, &shared.metrics).await?;
+
+    if coding.is_none() && body.len() <= MAX_INLINE_BYTES {
+        return Ok((parser(body, media_type(request), &mut |bytes| memory.grow(bytes))?, memory));
+    }
+
+    let body = body.clone();
+    let media_type = media_type(request).to_owned();
+    let share = budget.share(Use::Decompression).clone();
+    let job = move || {
+        let mut reserve = |bytes| memory.grow(bytes);
+        let Some(coding) = coding else { return Ok((parser(&body, &media_type, &mut reserve)?, memory)) };
+
+        // It is leased only in this job's turn, because the broker needs that share too.
+        let lease = Handle::current().block_on(batches::reserve(&share, MAX_BODY_BYTES));
+        let _lease = lease.map_err(|error| Code::UNAVAILABLE.because(error))?;
+        Ok((parser(&coding.decode(&body)?, &media_type, &mut reserve)?, memory))
+    };
+    shared.parsers.run(job).await
+}
+
+/// One record without a value, as the query describes it.
+fn key_and_headers(request: &Request) -> Result<Records> {
     let query = Query::of(request)?;
     let mut records = Records::default();
-    let mut entry = Entry { key: query.all("key").last().map(|key| records.add(key.as_bytes())), ..Entry::default() };
+    let mut entry = Entry { key: query.bytes("key").last().map(|key| records.add(key)), ..Entry::default() };
 
+    let lists = Vec::from_iter(query.all("header").chain(query.all("headers")));
     let mut copied = Vec::new();
-    for name in query
-        .all("header")
-        .chain(query.all("headers"))
-        .flat_map(|list| list.split(','))
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-    {
+    for name in lists.iter().flat_map(|list| list.split(',')).map(str::trim).filter(|name| !name.is_empty()) {
         let known = HeaderName::try_from(name)
             .map_err(|_| Code::MALFORMED.because(format!("`{name}` is no header's name.")))?;
         if SECRET_HEADERS.contains(&known) {
@@ -107,37 +149,26 @@ pub(crate) async fn raw(call: &Call<'_>, topic: &str) -> Result<Response> {
             copied.push(known);
         }
     }
-    records.bytes.reserve_exact(request.body().len());
-    entry.value = Some(records.add(request.body()));
+
     records.entries.push(entry);
-
-    memory.grow(records.size())?;
-    let topic = check_target(call, topic, &records).await?;
-    send(call, Outgoing { topic, records, schema_ids: [None; 2], memory }).await
+    Ok(records)
 }
 
-async fn reserve(Call { shared, .. }: &Call<'_>, bytes: usize) -> Result<Reserved> {
-    Reserved::wait(shared.options.memory.share(Use::HttpWrites), bytes, &shared.metrics).await
-}
-
-fn check_encoding(request: &Request) -> Result<()> {
-    if request.headers().get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-        return Err(Code::MEDIA_TYPE.because("A body with a Content-Encoding is not supported. Send it uncompressed."));
-    }
-    Ok(())
-}
-
-async fn check_target(call: &Call<'_>, topic: &str, records: &Records) -> Result<Arc<str>> {
-    let topic = find(&call.login.client, topic, call.shared.options.creates_topics).await?;
-    for partition in records.entries.iter().filter_map(|entry| entry.partition) {
-        find_partition(&topic, partition)?;
-    }
-    Ok(Arc::clone(&topic.name))
+async fn send_plain(
+    call: &Call<'_>,
+    topic: &str,
+    records: Records,
+    mut memory: Reserved,
+    detail: Detail,
+) -> Result<Response> {
+    memory.shrink(records.size());
+    let topic = find_target(call.shared, call.login, topic, &records).await?;
+    send(call, Outgoing { topic, records, schema_ids: [None; 2], memory }, detail).await
 }
 
 async fn encode(
     call: &Call<'_>,
-    topic: Arc<str>,
+    topic: Arc<Topic>,
     parsed: Parsed,
     format: milena_schema::Format,
     mut memory: Reserved,
@@ -147,155 +178,9 @@ async fn encode(
     let registry = login.registry.clone().ok_or_else(absent)?;
     let encode = move || {
         let (records, schema_ids) =
-            schemas::encode(parsed, format, &topic, &registry, &mut |bytes| memory.grow(bytes))?;
+            schemas::encode(parsed, format, &topic.name, &registry, &mut |bytes| memory.grow(bytes))?;
         memory.shrink(records.size());
         Ok(Outgoing { topic, records, schema_ids, memory })
     };
     shared.encoders.run(encode).await
-}
-
-/// Sends in a task of its own. If the caller disconnects, its records still go out together, and keep their memory until
-/// they are delivered.
-async fn send(&Call { shared, login, received, .. }: &Call<'_>, outgoing: Outgoing) -> Result<Response> {
-    if received.elapsed() > MAX_PREPARATION {
-        return Err(Code::UNAVAILABLE.because("The request has waited too long to be sent. Nothing was written."));
-    }
-
-    let producer = login.producer()?;
-    producer.follow_metadata(&outgoing.topic);
-    let login = Arc::clone(login);
-    let in_progress = shared.begin();
-    let metrics = Arc::clone(&shared.metrics);
-    let task = tokio::task::spawn_local(async move {
-        let _in_progress = in_progress;
-        let Outgoing { topic, records, schema_ids, memory } = outgoing;
-        let (started, count) = (Instant::now(), records.entries.len());
-        let (deliveries, refusal) = enqueue(&producer, &topic, records).await;
-
-        let mut outcomes = Outcomes::new(count);
-        for delivery in deliveries {
-            outcomes.add(delivery.await.as_ref());
-        }
-        if let Some(error) = &refusal {
-            (outcomes.count..count).for_each(|_| outcomes.add(Err(error)));
-        }
-
-        if refusal.is_some() || outcomes.has_ended_producer {
-            login.retire_producer();
-        }
-        metrics.produced(count - outcomes.failures, outcomes.failures, started.elapsed());
-        let (status, text) = outcomes.finish(schema_ids);
-        respond(status, memory.hold(text))
-    });
-    task.await.map_err(|_| Code::UNAVAILABLE.because("The outcome of the records is unknown."))
-}
-
-/// Stops at the first record that the producer refuses, because the reason holds for the others too.
-async fn enqueue(producer: &Producer, topic: &str, records: Records) -> (Vec<Delivery>, Option<Error>) {
-    let mut deliveries = Vec::with_capacity(records.entries.len());
-    for entry in &records.entries {
-        match producer.send(&records.record(topic, entry, &records.headers(entry))).await {
-            Ok(delivery) => deliveries.push(delivery),
-            Err(error) => return (deliveries, Some(error)),
-        }
-    }
-    (deliveries, None)
-}
-
-/// The response, while the outcomes of the records arrive in their order.
-struct Outcomes {
-    text: Vec<u8>,
-    count: usize,
-    failures: usize,
-    /// The failure that decides the status.
-    worst: Option<(Code, String)>,
-    /// A producer that gets no id takes no further record, even after its user has got the right.
-    has_ended_producer: bool,
-}
-
-impl Outcomes {
-    fn new(records: usize) -> Self {
-        let mut text = Vec::with_capacity(records * 70 + 80);
-        text.extend_from_slice(br#"{"offsets":["#);
-        Self { text, count: 0, failures: 0, worst: None, has_ended_producer: false }
-    }
-
-    fn add(&mut self, outcome: std::result::Result<&RecordMetadata, &Error>) {
-        let separator = if self.count == 0 { "" } else { "," };
-        self.count += 1;
-
-        // Writing to a Vec cannot fail.
-        let _ = match outcome {
-            Ok(RecordMetadata { partition, offset, .. }) => {
-                let offset = offset.unwrap_or(-1);
-                write!(
-                    self.text,
-                    r#"{separator}{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#
-                )
-            }
-            Err(error) => {
-                let (code, message) = self.fail(error);
-                let entry = json!({ "partition": null, "offset": null, "error_code": code, "error": message });
-                write!(self.text, "{separator}{entry}")
-            }
-        };
-    }
-
-    /// Returns the code and the message of a record's entry.
-    fn fail(&mut self, error: &Error) -> (u32, String) {
-        self.failures += 1;
-        self.has_ended_producer |= error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
-            || matches!(error, Error::Authentication { .. } | Error::Closed);
-
-        let code = Code::of(error);
-        let rank = |code| {
-            [Code::INVALID, Code::UNAVAILABLE, Code::DENIED, Code::UNAUTHORIZED].iter().position(|it| *it == code)
-        };
-        if self.worst.as_ref().is_none_or(|(worst, _)| rank(code) > rank(*worst)) {
-            self.worst = Some((code, RestError::from(error.clone()).message));
-        }
-
-        let message = match error.root().code() {
-            _ if self.failures <= MAX_EXPLAINED_FAILURES => code.because(error).message,
-            Some(cause) => cause.name().to_owned(),
-            None => "failed".to_owned(),
-        };
-        (if code == Code::UNAVAILABLE { RETRIABLE_FAILURE } else { FINAL_FAILURE }, message)
-    }
-
-    fn finish(mut self, [key_id, value_id]: [Option<u32>; 2]) -> (StatusCode, Vec<u8>) {
-        let _ = write!(self.text, r#"],"key_schema_id":{},"value_schema_id":{}"#, json!(key_id), json!(value_id));
-        if let Some((code, cause)) = &self.worst {
-            let message = json!(format!("{} of {} records have failed: {cause}", self.failures, self.count));
-            let _ = write!(self.text, r#","error_code":{},"message":{message}"#, code.0);
-        }
-        self.text.extend_from_slice(b"}\n");
-        (self.worst.map_or(StatusCode::OK, |(code, _)| code.status()), self.text)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::Value;
-
-    use super::*;
-
-    #[test]
-    fn the_status_is_that_of_the_failure_which_needs_action_first() {
-        let [denied, in_doubt, invalid] =
-            [ErrorCode::TOPIC_AUTHORIZATION_FAILED, ErrorCode::REQUEST_TIMED_OUT, ErrorCode::INVALID_RECORD];
-        for (failures, status, codes) in [
-            (vec![invalid], 422, vec![FINAL_FAILURE]),
-            (vec![invalid, in_doubt], 503, vec![FINAL_FAILURE, RETRIABLE_FAILURE]),
-            (vec![in_doubt, denied, invalid], 403, vec![RETRIABLE_FAILURE, FINAL_FAILURE, FINAL_FAILURE]),
-        ] {
-            let mut outcomes = Outcomes::new(failures.len());
-            failures.iter().for_each(|code| outcomes.add(Err(&(*code).into())));
-            let (found, text) = outcomes.finish([None, Some(7)]);
-
-            let body: Value = serde_json::from_slice(&text).unwrap();
-            let entries = Vec::from_iter(body["offsets"].as_array().unwrap().iter().map(|it| it["error_code"].clone()));
-            assert_eq!((found.as_u16(), json!(entries), &body["value_schema_id"]), (status, json!(codes), &json!(7)));
-        }
-    }
 }

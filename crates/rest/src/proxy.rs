@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use milena_http::{Method, Request, Response, ResponseFuture, StatusCode, header};
+use milena_http::{Method, Request, Response, ResponseFuture, StatusCode};
 use milena_memory::Use;
 use tokio::time::Instant;
 
-use crate::describe::{self, find, find_partition};
+use crate::describe::{self, find_anew, find_partition};
 use crate::error::{Code, Result, respond};
 use crate::logins::Logins;
-use crate::route::Route;
+use crate::route::{Route, Routes};
 use crate::shared::{Call, Shared, TIMEOUT};
-use crate::{Metrics, Options, produce, read};
+use crate::{Metrics, Options, produce, read, site};
 
 /// Serves the requests of one listener.
 pub struct Proxy {
@@ -34,7 +34,7 @@ pub fn server_options(metrics: &Arc<Metrics>) -> milena_http::Options {
             StatusCode::SERVICE_UNAVAILABLE => {
                 Code::UNAVAILABLE.because("The node is starting, or its memory for HTTP is full.")
             }
-            _ => Code(status.as_u16().into()).because(status.canonical_reason().unwrap_or_default()),
+            _ => Code(status.as_u16().into()).because(milena_http::Options::explain(status)),
         };
         metrics.responded(error.code.status());
         error.response()
@@ -42,6 +42,7 @@ pub fn server_options(metrics: &Arc<Metrics>) -> milena_http::Options {
     milena_http::Options {
         handler_timeout: TIMEOUT,
         refuses_when_full: true,
+        allows_half_close: true,
         error_response: Arc::new(error_response),
         ..defaults
     }
@@ -73,7 +74,15 @@ impl Proxy {
         if self.shared.is_stopping() {
             return Err(Code::UNAVAILABLE.because("The node is stopping."));
         }
-        self.check_site(request)?;
+        site::check(request, &self.shared.options)?;
+        if let Some(response) = site::handshake(request, &self.shared.options) {
+            return response;
+        }
+        // Probes ask for it, and have no credentials.
+        if request.uri().path() == "/" && matches!(*request.method(), Method::GET | Method::HEAD) {
+            return Ok(respond(StatusCode::OK, "{}\n"));
+        }
+
         let login = self.logins.of(request, &self.shared.options).await?;
 
         let call = Call { shared: &self.shared, login: &login, request, received };
@@ -84,33 +93,18 @@ impl Proxy {
         }
         Ok(response)
     }
-
-    /// Any web page can have a browser post `text/plain` to this port, or point its own name at this address.
-    fn check_site(&self, request: &Request) -> Result<()> {
-        // Browsers always send the header.
-        let hosts = self.shared.options.hosts.as_ref().filter(|_| request.headers().contains_key(header::HOST));
-        if hosts.is_some_and(|allowed| !milena_http::is_allowed_host(request, allowed)) {
-            let (name, _) = milena_http::host(request);
-            return Err(
-                Code::FOREIGN_SITE.because(format!("Add the host name {name} to milena.console.allowed.hosts."))
-            );
-        }
-
-        let is_typed =
-            request.method() == Method::GET && request.headers().get("sec-fetch-site").is_some_and(|it| it == "none");
-        if !is_typed && !milena_http::is_same_origin(request) {
-            return Err(Code::FOREIGN_SITE.because("A page of another web site cannot use this listener."));
-        }
-        Ok(())
-    }
 }
 
 async fn route(call: &Call<'_>) -> Result<Response> {
     let Call { login, request, .. } = call;
-    let topic = async |name| Box::pin(find(&login.client, name, false)).await;
-    let described = match Route::of(request.method(), request.uri().path())? {
+    let topic = async |name| Box::pin(find_anew(&login.client, name)).await;
+    let routes = Routes::of(request.uri().path())?;
+    let Some(route) = routes.of_method(request.method()) else { return Ok(routes.wrong_method()) };
+
+    let described = match route {
         Route::Produce(topic, partition) => return produce::records(call, topic, partition).await,
         Route::ProduceRaw(topic) => return produce::raw(call, topic).await,
+        Route::ProduceLines(topic) => return produce::lines(call, topic).await,
         Route::Read(topic, index) => return Box::pin(read::records(call, topic, index)).await,
         Route::Brokers => Box::pin(describe::brokers(&login.client)).await?,
         Route::Topics => Box::pin(describe::topics(&login.reader)).await?,

@@ -15,9 +15,9 @@ use milena_operations::batches::{Fault, Fetched, Needs, ReadError, Reader, Store
 use milena_protocol::ErrorCode;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::describe::{find, find_partition};
+use crate::describe::find_with;
 use crate::error::{Code, RestError, Result, respond};
 use crate::format::Format;
 use crate::route::Query;
@@ -33,6 +33,8 @@ const MAX_RECORD_BYTES: usize = 8 << 20;
 const MAX_WAIT: Duration = Duration::from_secs(25);
 /// A fetch that waited on the broker would hold up the login's other reads, so a read polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a read that takes long looks whether its partition still exists.
+const EXISTENCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The records of one fetch, as a JSON list.
 struct Page {
@@ -126,16 +128,54 @@ pub(crate) async fn records(call: &Call<'_>, topic: &str, index: i32) -> Result<
     let reader = Reader { client: &login.reader, memory, needs };
     let deadline = Instant::now() + Duration::from_millis(query.number("timeout")?.unwrap_or(0)).min(MAX_WAIT);
 
-    let topic = find(&login.reader, topic, false).await?;
-    let partition = TopicPartition::new(&*topic.name, find_partition(&topic, index)?.index);
-    let mut offset = match query.number::<u64>("offset")? {
-        Some(offset) => offset.try_into().unwrap_or(i64::MAX),
-        None => bound(&login.reader, &partition, OffsetSpec::Earliest).await?,
+    let start = query.number::<u64>("offset")?.map(|offset| offset.try_into().unwrap_or(i64::MAX));
+
+    let find = || find_with(&login.reader, topic, false, std::iter::once(index));
+    let partition = TopicPartition::new(&*find().await?.name, index);
+    let absence = async || find().await.err().filter(|it| [Code::NO_TOPIC, Code::NO_PARTITION].contains(&it.code));
+    // To the client, a deleted partition is one whose leader is still to come. It retries, or fails with a retriable error.
+    let deleted = async {
+        loop {
+            sleep(EXISTENCE_INTERVAL).await;
+            if let Some(error) = absence().await {
+                return error;
+            }
+        }
+    };
+    let page = tokio::select! {
+        biased;
+        page = await_page(call, &reader, &partition, start, layout, deadline) => page,
+        error = deleted => Err(error),
+    };
+    let page = match page {
+        Err(error) if error.code == Code::UNAVAILABLE => return Err(absence().await.unwrap_or(error)),
+        page => page?,
     };
 
+    let mut response = respond(StatusCode::OK, Body::Held(milena_http::hold(page.text, page.lease)));
+    response.headers_mut().insert(NEXT_OFFSET, page.next.into());
+    Ok(response)
+}
+
+/// Returns the first page that has a record, or an empty one at the deadline.
+async fn await_page(
+    &Call { shared, login, .. }: &Call<'_>,
+    reader: &Reader<'_>,
+    partition: &TopicPartition,
+    start: Option<i64>,
+    layout: Layout,
+    deadline: Instant,
+) -> Result<Page> {
+    let mut offset = match start {
+        Some(offset) => offset,
+        None => bound(reader.client, partition, OffsetSpec::Earliest).await?,
+    };
+    let is_over = |deadline| shared.is_stopping() || Instant::now() >= deadline;
+
+    let mut high_watermark = offset;
     loop {
         let turn = login.fetches.acquire().await;
-        let fetched = fetch(&reader, &partition, offset, max_bytes).await?;
+        let fetched = fetch(reader, partition, offset, layout.max_bytes).await?;
         let page = if fetched.bytes.is_empty() {
             Page { text: b"[]\n".to_vec(), is_empty: true, next: offset, lease: fetched.into_lease(0) }
         } else {
@@ -146,15 +186,23 @@ pub(crate) async fn records(call: &Call<'_>, topic: &str, index: i32) -> Result<
 
         // A page of only aborted records or markers is followed by the next at once.
         let has_advanced = std::mem::replace(&mut offset, page.next) < page.next;
-        let now = Instant::now();
-        let is_over = shared.is_stopping() || now >= if has_advanced { deadline + POLL_INTERVAL } else { deadline };
-        if !page.is_empty || is_over {
-            let mut response = respond(StatusCode::OK, Body::Held(milena_http::hold(page.text, page.lease)));
-            response.headers_mut().insert(NEXT_OFFSET, offset.into());
-            return Ok(response);
+        if !page.is_empty || is_over(if has_advanced { deadline + POLL_INTERVAL } else { deadline }) {
+            return Ok(page);
         }
-        if !has_advanced {
-            sleep_until(deadline.min(now + POLL_INTERVAL)).await;
+        if has_advanced {
+            continue;
+        }
+
+        // A fetch needs memory, so wait for the high watermark instead. The end of a transaction moves it too.
+        loop {
+            sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)).await;
+            let latest = bound(reader.client, partition, OffsetSpec::Latest).await?;
+            if std::mem::replace(&mut high_watermark, latest) != latest {
+                break;
+            }
+            if is_over(deadline) {
+                return Ok(page);
+            }
         }
     }
 }
@@ -162,7 +210,7 @@ pub(crate) async fn records(call: &Call<'_>, topic: &str, index: i32) -> Result<
 fn format(request: &Request, query: &Query) -> Result<Format> {
     let accepted = request.headers().get(header::ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let format = match query.all("format").last() {
-        Some(name) => Format::named(name),
+        Some(name) => Format::named(&name),
         None => accepted.split(',').find_map(Format::of).or(Some(Format::Binary)),
     };
     let format = format.filter(|format| !matches!(format, Format::Schema(_)));

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use milena_client::{Header, Record};
 
+pub(crate) const MAX_RECORDS: usize = 50_000;
 /// What a record takes besides its bytes: here, in its batch, as a delivery and in the response.
 const RECORD_OVERHEAD_BYTES: usize = 200;
 const HEADER_OVERHEAD_BYTES: usize = 128;
@@ -36,8 +37,12 @@ pub(crate) struct Records {
 
 impl Records {
     pub(crate) fn add(&mut self, bytes: &[u8]) -> Range<usize> {
+        self.add_with(|out| out.extend_from_slice(bytes))
+    }
+
+    pub(crate) fn add_with(&mut self, append: impl FnOnce(&mut Vec<u8>)) -> Range<usize> {
         let start = self.bytes.len();
-        self.bytes.extend_from_slice(bytes);
+        append(&mut self.bytes);
         start..self.bytes.len()
     }
 

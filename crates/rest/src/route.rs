@@ -1,8 +1,11 @@
 //! The paths, and the parameters of their query.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 
-use milena_http::{Method, Request};
+use milena_http::header::{self, HeaderValue};
+use milena_http::{Method, Request, Response};
+use percent_encoding::percent_decode_str;
 
 use crate::error::{Code, Result};
 
@@ -20,21 +23,29 @@ pub(crate) enum Route<'r> {
     Read(&'r str, i32),
     Produce(&'r str, Option<i32>),
     ProduceRaw(&'r str),
+    ProduceLines(&'r str),
 }
 
-impl<'r> Route<'r> {
-    pub(crate) fn of(method: &Method, path: &'r str) -> Result<Self> {
+/// The routes of one path.
+pub(crate) struct Routes<'r> {
+    get: Option<Route<'r>>,
+    post: Option<Route<'r>>,
+}
+
+impl<'r> Routes<'r> {
+    pub(crate) fn of(path: &'r str) -> Result<Self> {
         let number = |text: &str| text.parse().map_err(|_| Code::NO_PARTITION.because("A partition is a number."));
         let (get, post) = match Vec::from_iter(path.trim_matches('/').splitn(6, '/'))[..] {
-            ["brokers"] => (Some(Self::Brokers), None),
-            ["topics"] => (Some(Self::Topics), None),
-            ["topics", topic] => (Some(Self::Topic(topic)), Some(Self::Produce(topic, None))),
-            ["topics", topic, "raw"] => (None, Some(Self::ProduceRaw(topic))),
-            ["topics", topic, "partitions"] => (Some(Self::Partitions(topic)), None),
+            ["brokers"] => (Some(Route::Brokers), None),
+            ["topics"] => (Some(Route::Topics), None),
+            ["topics", topic] => (Some(Route::Topic(topic)), Some(Route::Produce(topic, None))),
+            ["topics", topic, "raw"] => (None, Some(Route::ProduceRaw(topic))),
+            ["topics", topic, "lines"] => (None, Some(Route::ProduceLines(topic))),
+            ["topics", topic, "partitions"] => (Some(Route::Partitions(topic)), None),
             ["topics", topic, "partitions", index] => {
-                (Some(Self::Partition(topic, number(index)?)), Some(Self::Produce(topic, Some(number(index)?))))
+                (Some(Route::Partition(topic, number(index)?)), Some(Route::Produce(topic, Some(number(index)?))))
             }
-            ["topics", topic, "partitions", index, "records"] => (Some(Self::Read(topic, number(index)?)), None),
+            ["topics", topic, "partitions", index, "records"] => (Some(Route::Read(topic, number(index)?)), None),
             ["consumers", ..] => {
                 let advice =
                     "Milena has no consumer instances. Read with GET /topics/TOPIC/partitions/PARTITION/records.";
@@ -47,37 +58,54 @@ impl<'r> Route<'r> {
             }
             _ => return Err(Code::NO_ROUTE.because("The paths begin with /topics or /brokers.")),
         };
+        Ok(Self { get, post })
+    }
 
-        let allowed = if get.is_some() && post.is_some() {
-            "GET or POST"
-        } else if get.is_some() {
-            "GET"
-        } else {
-            "POST"
-        };
-        let route = match *method {
-            Method::GET | Method::HEAD => get,
-            Method::POST => post,
+    pub(crate) fn of_method(&self, method: &Method) -> Option<Route<'r>> {
+        match *method {
+            Method::GET | Method::HEAD => self.get,
+            Method::POST => self.post,
             _ => None,
+        }
+    }
+
+    pub(crate) fn wrong_method(&self) -> Response {
+        let allowed = match (self.get, self.post) {
+            (Some(_), Some(_)) => "GET, HEAD, POST",
+            (Some(_), None) => "GET, HEAD",
+            (None, _) => "POST",
         };
-        route.ok_or_else(|| Code::WRONG_METHOD.because(format!("This path takes {allowed}.")))
+        let mut response = Code::WRONG_METHOD.because(format!("This path takes {allowed}.")).response();
+        response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allowed));
+        response
     }
 }
 
-/// The parameters of a request's URL.
-pub(crate) struct Query(Vec<(String, String)>);
+/// The parameters of a request's URL. A value can be any bytes, because a key can.
+pub(crate) struct Query(Vec<(String, Vec<u8>)>);
 
 impl Query {
     pub(crate) fn of(request: &Request) -> Result<Self> {
-        let pairs = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
-        if pairs.count() > MAX_PARAMETERS {
+        let pairs = request.uri().query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        if pairs.clone().count() > MAX_PARAMETERS {
             return Err(Code::MALFORMED.because(format!("The URL has more than {MAX_PARAMETERS} parameters.")));
         }
-        Ok(Self(pairs.into_owned().collect()))
+
+        let decode = |text: &str| Vec::from_iter(percent_decode_str(&text.replace('+', " ")));
+        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        Ok(Self(pairs.map(|(name, value)| (String::from_utf8_lossy(&decode(name)).into(), decode(value))).collect()))
     }
 
-    pub(crate) fn all<'q>(&'q self, name: &'q str) -> impl Iterator<Item = &'q str> {
-        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| name.as_str())
+    }
+
+    pub(crate) fn bytes<'q>(&'q self, name: &'q str) -> impl Iterator<Item = &'q [u8]> {
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_slice())
+    }
+
+    pub(crate) fn all<'q>(&'q self, name: &'q str) -> impl Iterator<Item = Cow<'q, str>> {
+        self.bytes(name).map(String::from_utf8_lossy)
     }
 
     pub(crate) fn check_names(&self, known: &[&str]) -> Result<()> {
@@ -89,6 +117,6 @@ impl Query {
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let text = self.all(name).last().filter(|text| !text.is_empty());
         let wrong = |_| Code::MALFORMED.because(format!("The parameter {name} must be a number that is not negative."));
-        text.map(str::parse).transpose().map_err(wrong)
+        text.map(|text| text.parse()).transpose().map_err(wrong)
     }
 }

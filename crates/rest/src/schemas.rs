@@ -1,5 +1,7 @@
 //! Encodes a request's keys and values with their schemas. It blocks while the registry responds.
 
+use std::time::Duration;
+
 use milena_schema::{Codec, Format, RegistryClient, RequestError, SchemaError, SchemaId, escape_subject};
 use serde_json::json;
 
@@ -9,6 +11,8 @@ use crate::records::Records;
 
 /// A schema's defaults can make a record much larger than its JSON.
 pub(crate) const MAX_ENCODED_BYTES: usize = 16 << 20;
+/// Nobody could decode the records of a schema that has been deleted for good.
+const MAX_SCHEMA_AGE: Duration = Duration::from_secs(2);
 const PARTS: [(&str, Code); 2] = [("key", Code::NO_KEY_SCHEMA), ("value", Code::NO_VALUE_SCHEMA)];
 
 /// Returns the encoded records, and the ids of the key's and the value's schema.
@@ -39,7 +43,7 @@ pub(crate) fn encode(
     for (index, mut entry) in std::mem::take(&mut records.entries).into_iter().enumerate() {
         for (((part, _), codec), field) in PARTS.iter().zip(&codecs).zip([&mut entry.key, &mut entry.value]) {
             let (Some((_, codec)), Some(json)) = (codec, records.get(field)) else { continue };
-            let bytes = codec.encode_text(str::from_utf8(json).expect("it is a part of the body's text"));
+            let bytes = codec.encode_standard_text(str::from_utf8(json).expect("it is a part of the body's text"));
             let bytes = bytes.map_err(|error| Code::INVALID.because(format!("records[{index}].{part}: {error}")))?;
             *field = Some(encoded.add(&bytes.with_prefix()));
         }
@@ -71,7 +75,7 @@ fn load(registry: &RegistryClient, format: Format, subject: &str, name: &SchemaN
         }
     };
 
-    let codec = registry.by_id(SchemaId::Id(id), subject).map_err(|error| match error {
+    let codec = registry.recent_by_id(SchemaId::Id(id), subject, MAX_SCHEMA_AGE).map_err(|error| match error {
         SchemaError::Unavailable(_) => Code::UNAVAILABLE.because(error),
         SchemaError::Rejected(_) => Code::DENIED.because(error),
         _ => Code::INVALID_SCHEMA.because(error),

@@ -77,6 +77,7 @@ pub enum Tool {
     ShellCheck,
     Strace,
     Streams,
+    SyslogNg,
     Tar,
     UserNamespaces,
     Valgrind,
@@ -211,6 +212,9 @@ impl Tool {
             Self::ShellCheck => ("ShellCheck", Cache("shellcheck", Conda("shellcheck=0.11.0"))),
             Self::Strace => ("strace", System("strace", "command -v strace")),
             Self::Streams => ("Kafka Streams", Cache("kafka-4.4.0/apps", Jars("compat/apps"))),
+            Self::SyslogNg => {
+                ("syslog-ng", System("syslog-ng-core syslog-ng-mod-http", "syslog-ng --module-registry | grep -w http"))
+            }
             Self::Tar => ("tar", System("gzip tar", "command -v tar && command -v gzip")),
             Self::UserNamespaces => ("user namespaces", Right("unshare -Urm mount -t tmpfs tmpfs /tmp")),
             Self::Valgrind => ("Valgrind", System("valgrind", "command -v valgrind")),

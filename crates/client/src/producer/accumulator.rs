@@ -82,6 +82,7 @@ struct State {
     unfinished: BTreeMap<u64, Arc<Completion>>,
     /// When the sender's timer next wakes it.
     sender_wakes_at: Option<Instant>,
+    replaced: Vec<Replaced>,
     rng: Rng,
 }
 
@@ -101,6 +102,16 @@ struct Queue {
     is_active: bool,
     /// Whether the sticky partitioner may choose it.
     is_eligible: bool,
+}
+
+/// A topic that has been created again. Its batches were partitioned for the former one, so they are to fail.
+#[derive(Debug)]
+pub(super) struct Replaced {
+    pub(super) topic_index: usize,
+    /// The first batch that can be for the new topic.
+    pub(super) next_number: u64,
+    /// Those that were not sent yet.
+    pub(super) batches: Vec<OpenBatch>,
 }
 
 /// The result of [`Accumulator::take_ready`].
@@ -235,7 +246,8 @@ impl Accumulator {
         (true, full)
     }
 
-    /// Adds or updates a topic's metadata. The topic keeps its index, and removed partitions keep their batches.
+    /// Adds or updates a topic's metadata. The topic keeps its index, and removed partitions keep their batches, unless
+    /// records are independent: see [`Replaced`].
     pub(super) fn put_topic(&self, topic: Arc<Topic>, cluster: &Metadata) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -251,6 +263,12 @@ impl Accumulator {
             state.topics.len() - 1
         });
         let known = &mut state.topics[topic_index];
+        if self.config.has_independent_records && known.topic.id != topic.id {
+            let batches = known.queues.iter_mut().flat_map(|queue| queue.batches.drain(..)).collect();
+            state.replaced.push(Replaced { topic_index, next_number: state.next_number, batches });
+            self.work.notify_one();
+        }
+
         let partitions = known.queues.len().max(topic.partitions.len());
         known.queues.resize_with(partitions, Queue::default);
         let is_near = |leader| cluster.broker(leader).is_some_and(|it| it.rack.as_ref() == Some(&self.config.rack));
@@ -262,10 +280,22 @@ impl Accumulator {
         known.topic = topic;
     }
 
+    pub(super) fn take_replaced(&self) -> Vec<Replaced> {
+        std::mem::take(&mut self.state.lock().replaced)
+    }
+
     /// Whether this very metadata is in use.
     pub(super) fn has_topic(&self, topic: &Arc<Topic>) -> bool {
         let state = self.state.lock();
         state.names.get(&topic.name).is_some_and(|index| Arc::ptr_eq(&state.topics[*index].topic, topic))
+    }
+
+    /// Has the next record without a key choose its partition anew, unless it can join a batch that waits.
+    pub(super) fn leave_idle_partition(&self, topic: &str) {
+        let State { names, topics, .. } = &mut *self.state.lock();
+        if let Some(TopicState { sticky, queues, .. }) = names.get(topic).map(|index| &mut topics[*index]) {
+            sticky.leave_if(|partition| queues[partition as usize].batches.is_empty());
+        }
     }
 
     /// The largest partition count that a topic has had.
@@ -488,6 +518,7 @@ impl State {
             flush_before: 0,
             unfinished: BTreeMap::new(),
             sender_wakes_at: None,
+            replaced: Vec::new(),
             rng,
         }
     }

@@ -1,6 +1,7 @@
 //! The settings of a producer.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use milena_records::Compression;
 use super::Producer;
 use super::batch_size::MAX_GROWN_BYTES;
 use super::partitioner::{Partitioner, RoundRobin};
+use super::sequences::ProducerIdAndEpoch;
 use crate::client::Client;
 use crate::error::Error;
 use crate::settings::{boolean, millis, number, set_by_name};
@@ -63,6 +65,20 @@ pub(super) struct ProducerConfig {
     pub(super) transaction_timeout: Duration,
     pub(super) create_topics: bool,
     pub(super) has_independent_records: bool,
+    pub(super) succession: Option<Succession>,
+}
+
+/// Passes a producer id from one producer to the next.
+#[derive(Clone)]
+pub(super) struct Succession {
+    pub(super) previous: Option<ProducerIdAndEpoch>,
+    pub(super) on_end: Arc<dyn Fn(ProducerIdAndEpoch) + Send + Sync>,
+}
+
+impl fmt::Debug for Succession {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.previous.fmt(out)
+    }
 }
 
 /// Tokio rounds a deadline up to a millisecond, and then rounds its sleep up again.
@@ -134,6 +150,7 @@ impl ProducerBuilder {
             transaction_timeout: ms(60_000),
             create_topics: true,
             has_independent_records: false,
+            succession: None,
         };
         Self { client, config, set: BTreeSet::new(), levels: [None; 5] }
     }
@@ -213,10 +230,24 @@ impl ProducerBuilder {
 
     /// For Milena's REST proxy, whose callers share batches. If the broker rejects some records of a batch, the others are
     /// sent again in its place. A record that may have been written fails with a retriable error, whatever the last one was.
+    /// The records of a topic that has been deleted, or created again, soon fail with `UNKNOWN_TOPIC_ID`.
     #[doc(hidden)]
     #[must_use]
     pub fn independent_records(mut self) -> Self {
         self.config.has_independent_records = true;
+        self
+    }
+
+    /// For Milena's REST proxy, whose producers come and go: every replica remembers a producer id for a day. This producer
+    /// goes on with the next epoch of `previous`, which no other may get, and passes its last one to `on_end`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn succeed(
+        mut self,
+        previous: Option<ProducerIdAndEpoch>,
+        on_end: impl Fn(ProducerIdAndEpoch) + Send + Sync + 'static,
+    ) -> Self {
+        self.config.succession = Some(Succession { previous, on_end: Arc::new(on_end) });
         self
     }
 

@@ -42,6 +42,11 @@ impl Drop for Sender {
         if let Some(transactional) = &self.transactional {
             transactional.shared.fail_fatally(&Error::Closed);
         }
+
+        // Only now is the epoch sure to be the last. A successor with the same one would have its batches taken for duplicates.
+        if let Some((succession, identity)) = self.config.succession.as_ref().zip(self.identity) {
+            (succession.on_end)(identity);
+        }
     }
 }
 
@@ -88,6 +93,7 @@ impl Sender {
         let template = accumulator.template().clone();
         let id = config.transactional_id.clone();
         let transactional = transactions.zip(id).map(|(shared, id)| Transactional::new(shared, id));
+        let identity = config.succession.as_ref().and_then(|succession| succession.previous?.next());
         Self {
             client,
             config,
@@ -97,7 +103,7 @@ impl Sender {
             links: FxHashMap::default(),
             partitions: FxHashMap::default(),
             retry_queue: FxHashSet::default(),
-            identity: None,
+            identity,
             init_request: None,
             transactional,
             failed: false,
@@ -115,6 +121,9 @@ impl Sender {
             if self.expires_at <= now {
                 self.expire(now);
                 self.expires_at = self.next_expiry().unwrap_or(now + self.config.delivery_timeout);
+            }
+            if self.config.has_independent_records {
+                self.fail_replaced();
             }
             self.init_producer_id(now);
             self.advance_transaction(now);
@@ -319,7 +328,7 @@ impl Sender {
             return partition.sequences.are_valid(identity);
         }
         tracing::debug!(?key, "bumping the producer epoch");
-        self.identity = identity.epoch.checked_add(1).map(|epoch| ProducerIdAndEpoch { epoch, ..identity });
+        self.identity = identity.next();
         self.identity.is_some_and(|identity| self.partitions.entry(key).or_default().settle(identity))
     }
 

@@ -5,9 +5,16 @@ use milena_records::add_sequence;
 
 /// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ProducerIdAndEpoch {
+pub struct ProducerIdAndEpoch {
     pub(super) id: i64,
     pub(super) epoch: i16,
+}
+
+impl ProducerIdAndEpoch {
+    /// `None` when the epochs are used up.
+    pub(super) fn next(self) -> Option<Self> {
+        Some(Self { epoch: self.epoch.checked_add(1)?, ..self })
+    }
 }
 
 /// The repair needed before the partition can send again. It is applied once nothing is in flight.

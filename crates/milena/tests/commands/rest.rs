@@ -1,5 +1,7 @@
 //! Records over HTTP.
 
+mod senders;
+
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -51,11 +53,9 @@ impl Rest {
     }
 
     fn exchange_over(&self, mut stream: impl Read + Write, line: &str, rest: &str) -> anyhow::Result<Reply> {
-        stream.write_all(format!("{line} HTTP/1.1\r\nconnection: close\r\n{}{rest}", self.1).as_bytes())?;
-        let text = std::io::read_to_string(stream)?;
-        let (head, body) =
-            text.trim_start_matches("HTTP/1.1 100 Continue\r\n\r\n").split_once("\r\n\r\n").context("a head")?;
-        Ok(Reply { status: head[9..12].parse()?, head: head.to_owned(), body: serde_json::from_str(body)? })
+        let host = if rest.contains("host: ") { "" } else { "host: localhost\r\n" };
+        stream.write_all(format!("{line} HTTP/1.1\r\nconnection: close\r\n{host}{}{rest}", self.1).as_bytes())?;
+        Reply::read(stream)
     }
 
     fn try_post(&self, path: &str, headers: &str, body: &str) -> anyhow::Result<Reply> {
@@ -72,6 +72,13 @@ impl Rest {
 }
 
 impl Reply {
+    fn read(stream: impl Read) -> anyhow::Result<Self> {
+        let text = std::io::read_to_string(stream)?;
+        let (head, body) =
+            text.trim_start_matches("HTTP/1.1 100 Continue\r\n\r\n").split_once("\r\n\r\n").context("a head")?;
+        Ok(Self { status: head[9..12].parse()?, head: head.to_owned(), body: serde_json::from_str(body)? })
+    }
+
     #[track_caller]
     fn assert_error(&self, code: u32, text: &str) {
         assert_eq!(self.body["error_code"], code, "{self:?}");
@@ -193,7 +200,9 @@ fn a_wrong_request_gets_its_code_and_writes_nothing() {
     let one = r#"{"records":[{"value":"a"}]}"#;
     for (path, headers, body, code, text) in [
         ("/topics/t", "content-type: application/json\r\n", one, 415, "/topics/t/raw"),
-        ("/topics/t/raw", "content-encoding: gzip\r\n", one, 415, "uncompressed"),
+        ("/topics/t/raw", "content-encoding: br\r\n", one, 415, "uncompressed"),
+        ("/topics/t/raw", "content-encoding: gzip\r\n", one, 400, "does not fit"),
+        ("/topics/t/lines?key=a", "", one, 400, "key_field"),
         ("/topics/t", JSON, "{", 400, "not JSON"),
         ("/topics/t", TEXT, r#"{"records":[{"value":"a"},{"value":1}]}"#, 422, "records[1]"),
         ("/topics/t", JSON, r#"{"records":[{},{"partition":1}]}"#, 40402, "no partition 1"),
@@ -254,6 +263,10 @@ fn records_are_encoded_with_their_schema() {
 
     let encoded = |n: u8| BASE64.encode([0, 0, 0, 0, id.as_u64().unwrap() as u8, 2 * n]);
     assert_eq!(rest.get("/topics/t/partitions/0/records").column("value"), json!([encoded(1), encoded(2), null]));
+
+    // This value fits no schema, so its request only reads.
+    run(&server, &format!("schema delete t-value --permanent --execute --schema-registry http://{registry}"));
+    wait_until("the deletion", || post(by_id.clone(), json!([{ "value": "unfit" }])).body["error_code"] == 42205);
 }
 
 #[test]
@@ -305,6 +318,36 @@ fn a_key_goes_to_its_partition_after_the_topic_has_grown() {
     wait_until("the new partitions", || rest.get("/topics/t/partitions/6").status == 200);
     let partition = milena_client::partition_of_key(b"a", 7);
     assert!(partition != 0 && rest.post("/topics/t/raw?key=a", "", "").column("partition") == json!([partition]));
+}
+
+#[test]
+fn a_request_follows_a_topic_that_is_deleted_or_created_again() {
+    let (server, rest) = start(milena().set("auto.create.topics.enable", "false"));
+    let records = json!({ "records": Vec::from_iter((0..8).map(|key| json!({ "key": key }))) }).to_string();
+    let delete = || {
+        assert_eq!(rest.post("/topics/t", JSON, &records).status, 200);
+        assert_eq!(rest.get("/topics/t/partitions/0/records").status, 200);
+        run(&server, "topic delete t");
+        wait_until("the deletion", || rest.get("/topics").body == json!([]));
+    };
+
+    run(&server, "topic create t -p 4");
+    delete();
+    run(&server, "topic create t");
+    let reply = rest.post("/topics/t", JSON, &records);
+    assert_eq!((reply.status, reply.column("offset")), (200, Value::from_iter(0..8)));
+
+    delete();
+    run(&server, "topic create t -p 2");
+    assert_eq!(rest.post("/topics/t/partitions/1", JSON, &records).status, 200);
+
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| rest.get("/topics/t/partitions/1/records?offset=8&timeout=25000"));
+        run(&server, "topic delete t");
+        waiting.join().unwrap().assert_error(40401, "does not exist");
+    });
+    wait_until("the deletion", || rest.get("/topics").body == json!([]));
+    rest.post("/topics/t", JSON, &records).assert_error(40401, "does not exist");
 }
 
 #[test]

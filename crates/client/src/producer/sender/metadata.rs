@@ -4,16 +4,21 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::ProduceResponse;
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::time::Instant;
 
 use super::{Sender, Waiting};
 use crate::client::Role;
 use crate::error::Error;
 use crate::metadata::{Broker, LeaderHint, Topic};
-use crate::producer::accumulator::Accumulator;
+use crate::producer::accumulator::{Accumulator, Replaced};
+use crate::producer::batch::SealedBatch;
 use crate::topic_partition::TopicPartition;
+
+/// A broker that lags does not know a new topic either.
+const MISSES_OF_A_DELETED_TOPIC: u32 = 4;
 
 /// The result of a refresh for each topic, by its index in the accumulator.
 type Refreshed = Vec<(usize, Result<Arc<Topic>, Error>)>;
@@ -26,6 +31,10 @@ pub(super) struct Refresh {
     /// Consecutive refreshes that failed or left a partition without a leader.
     failures: u32,
     pub(super) not_before: Option<Instant>,
+    /// Consecutive refreshes that have not found a topic, by its index.
+    misses: FxHashMap<usize, u32>,
+    /// For the topics that were created again: the first batch that is for the present one.
+    first_batches: FxHashMap<usize, u64>,
 }
 
 impl Refresh {
@@ -34,9 +43,30 @@ impl Refresh {
         topic.expire();
         self.stale.insert(topic_index);
     }
+
+    /// Whether the batch is for an earlier topic of the same name.
+    pub(super) fn is_orphan(&self, batch: &SealedBatch) -> bool {
+        self.first_batches.get(&batch.key.0).is_some_and(|first| batch.order.0 < *first)
+    }
+
+    fn shows_deletion(&mut self, topic_index: usize, result: &Result<Arc<Topic>, Error>) -> bool {
+        let is_missing =
+            result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        let misses = self.misses.entry(topic_index).or_default();
+        *misses = if is_missing { *misses + 1 } else { 0 };
+        *misses >= MISSES_OF_A_DELETED_TOPIC
+    }
 }
 
 impl Sender {
+    /// Fails the waiting batches of topics that were created again. Those in flight fail when they return.
+    pub(super) fn fail_replaced(&mut self) {
+        for Replaced { topic_index, next_number, batches } in self.accumulator.take_replaced() {
+            self.refresh.first_batches.insert(topic_index, next_number);
+            self.fail_waiting(batches, |key| key.0 == topic_index, &ErrorCode::UNKNOWN_TOPIC_ID.into());
+        }
+    }
+
     pub(super) fn start_refresh(&mut self, now: Instant) {
         let refresh = &mut self.refresh;
         if refresh.stale.is_empty() || refresh.in_flight.is_some() || refresh.not_before.is_some_and(|at| at > now) {
@@ -62,6 +92,9 @@ impl Sender {
         self.refresh.in_flight = None;
         let mut failed = false;
         for (topic_index, topic) in refreshed {
+            if self.config.has_independent_records && self.refresh.shows_deletion(topic_index, &topic) {
+                self.fail_topic(topic_index, &ErrorCode::UNKNOWN_TOPIC_ID.into());
+            }
             match topic {
                 Ok(topic) => {
                     // A recreated topic may lack partitions that have queued batches.

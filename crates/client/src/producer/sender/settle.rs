@@ -242,6 +242,9 @@ impl Sender {
     }
 
     fn retry_or(&mut self, batch: SealedBatch, failed: Outcome) {
+        if self.refresh.is_orphan(&batch) {
+            return self.fail(batch, ErrorCode::UNKNOWN_TOPIC_ID.into());
+        }
         if batch.sent > self.config.retries || batch.completion.is_done() {
             return self.give_up(batch, failed);
         }
@@ -400,7 +403,7 @@ impl Sender {
         self.fail_unsent(error);
     }
 
-    fn fail_waiting(&mut self, open: Vec<OpenBatch>, which: impl Fn(&(usize, i32)) -> bool, error: &Error) {
+    pub(super) fn fail_waiting(&mut self, open: Vec<OpenBatch>, which: impl Fn(&(usize, i32)) -> bool, error: &Error) {
         for open in open {
             self.fail_open(open, error.clone());
         }

@@ -44,3 +44,19 @@ async fn the_valid_records_of_a_rejected_batch_are_written_once_and_in_order() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_writes_each_record_once_with_the_same_id() {
+    let broker = FakeBroker::new(1, 20, usize::MAX);
+    let last = Arc::new(Mutex::new(None));
+    for number in 0..50 {
+        let slot = Arc::clone(&last);
+        let builder = client(&broker).producer().succeed(last.lock().take(), move |id| *slot.lock() = Some(id));
+        let producer = builder.build().unwrap();
+        producer.send(&Record::to(TOPIC).partition(0).value(&number.to_string())).await.unwrap().await.unwrap();
+        producer.close(Duration::from_secs(1)).await;
+    }
+
+    // The fake broker has only one id, so with new producers it would have taken all records for the first.
+    assert_eq!(broker.values(0), Vec::from_iter(0..50));
+}

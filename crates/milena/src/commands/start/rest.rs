@@ -137,8 +137,9 @@ fn options(
         registry: registry.flatten().map(|it| it.with_cache(schemas).into()),
         memory: memory.clone(),
         creates_topics: config.auto_create_topics_enable(),
+        hosts: own_client::host_names(config, address.host),
         // A page that has pointed its own name at this address has no credentials, and fails the certificate's check.
-        hosts: (!has_sasl && !address.is_tls).then(|| own_client::host_names(config, address.host)),
+        checks_host: !has_sasl && !address.is_tls,
         audit: None,
     };
     Ok((options, milena_broker::endpoint(listener)))
