@@ -49,10 +49,14 @@ pub(super) fn run(args: &Args) -> Result<()> {
         create_topic(&mut node.server.client()?, topic, 3, &[])?;
     }
 
-    let cpu_ratio = node.compare_cpu_times()?;
+    let cpu_ratio = node.compare_cpu_times("records", &request("large", &event(), RECORDS_PER_REQUEST))?;
+    let lines = format!("{}\n", event()).repeat(RECORDS_PER_REQUEST);
+    let lines = with_head("large/lines?key_field=field_10", "application/x-ndjson", &lines);
+    let lines_ratio = node.compare_cpu_times("lines with a key", &lines)?;
     let extra_ms = node.compare_latencies()?;
     let longest_ms = node.longest_write_in_a_flood(&kbench)?;
     ensure!(cpu_ratio <= 3.0, "a record may cost three times as much as with `milena produce`");
+    ensure!(lines_ratio <= cpu_ratio, "a line may cost as much as a record");
     ensure!(extra_ms <= 5.0, "the median may be 5 ms above the native producer's");
     ensure!(longest_ms < 100.0, "the bystander's longest write must stay under 100 ms");
     Ok(())
@@ -66,12 +70,12 @@ fn event() -> Value {
 
 fn request(topic: &str, value: &Value, records: usize) -> Vec<u8> {
     let body = json!({ "records": vec![json!({ "value": value }); records] }).to_string();
-    let media_type = "application/vnd.kafka.json.v2+json";
-    format!(
-        "POST /topics/{topic} HTTP/1.1\r\nContent-Type: {media_type}\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    )
-    .into()
+    with_head(topic, "application/vnd.kafka.json.v2+json", &body)
+}
+
+fn with_head(path: &str, media_type: &str, body: &str) -> Vec<u8> {
+    let length = body.len();
+    format!("POST /topics/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {media_type}\r\nContent-Length: {length}\r\n\r\n{body}").into()
 }
 
 /// Returns whether the status is 200.
@@ -125,11 +129,11 @@ impl Node {
         })
     }
 
-    /// The two take turns, because the cost of new pages in the cache varies.
-    fn compare_cpu_times(&self) -> Result<f64> {
+    /// Returns the ratio to `milena produce`. The two take turns, because the cost of new pages in the cache varies.
+    fn compare_cpu_times(&self, name: &str, request: &[u8]) -> Result<f64> {
         let input = self.server.dir().join("events.txt");
         fs::write(&input, format!("{}\n", event()).repeat(RECORDS))?;
-        let (mut stream, request) = (self.connect()?, request("large", &event(), RECORDS_PER_REQUEST));
+        let mut stream = self.connect()?;
         let used_us = || anyhow::Ok((cpu_ns(&self.server)? + children_ns()?) / 1e3 / RECORDS as f64);
 
         let ratio = median(&mut || {
@@ -137,13 +141,13 @@ impl Node {
             system::run(self.command("produce large").stdin(File::open(&input)?))?;
             let middle = used_us()?;
             for _ in 0..RECORDS / RECORDS_PER_REQUEST {
-                ensure!(post(&mut stream, &request)?, "a request has failed");
+                ensure!(post(&mut stream, request)?, "a request has failed");
             }
 
             let native_us = middle - start;
             let http_us = used_us()? - middle;
             println!(
-                "CPU time for a record of 1 KiB: {http_us:.2} µs over HTTP, {native_us:.2} µs with `milena produce`"
+                "CPU time for a record of 1 KiB: {http_us:.2} µs as {name}, {native_us:.2} µs with `milena produce`"
             );
             Ok(http_us / native_us)
         })?;
