@@ -319,9 +319,6 @@ impl Scheduler {
     fn reclaim(&self, directory: &Directory) {
         let topics = self.replicas.topics();
         let mut partitions = Vec::from_iter(topics.partitions().filter(|it| it.directory().index == directory.index));
-        for partition in &partitions {
-            retention::roll_if_deleted(partition, &self.storage);
-        }
         self.delete_old_segments(partitions.iter().copied());
 
         // Each round takes one segment from every partition that still has one to give, and measures again.

@@ -6,7 +6,6 @@ pub(crate) mod tiered;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_config::mirror::Retention;
 use milena_io::background;
 use milena_log::{DueSegments, Log, LogError, LogView, Removal};
 use milena_types::Condition;
@@ -40,7 +39,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     if !storage.applies_retention() || partition.is_retired() || partition.log().is_poisoned() {
         return Ok(DueSegments::default());
     }
-    roll_deleted_mirror(partition, storage);
+    roll_if_deleted(partition, storage);
 
     // Records with old timestamps, which Kafka would have deleted, must not fill the disk.
     let select =
@@ -79,16 +78,9 @@ fn apply_mirror_limit(partition: &Partition, log: &Log, due: DueSegments) -> Due
     DueSegments { by_age: old.take_while(|segment| segment.end_offset <= limit).count(), future_timestamp: None, ..due }
 }
 
-/// Without an expiry by time, the last segment of an idle mirror would stay for good.
-fn roll_deleted_mirror(partition: &Partition, storage: &Storage) {
-    if partition.settings().retention() == Retention::Source {
-        roll_if_deleted(partition, storage);
-    }
-}
-
 /// Rolls an active segment of which DeleteRecords has left nothing. Retention removes it only once it has a successor,
-/// and on a full volume no append creates one.
-pub(crate) fn roll_if_deleted(partition: &Partition, storage: &Storage) {
+/// and no append may come to create one.
+fn roll_if_deleted(partition: &Partition, storage: &Storage) {
     let mut log = partition.log_mut();
     let end = log.log_end_offset();
     if log.log_start_offset() == end && log.size() > 0 && !log.is_poisoned() && !partition.is_retired() {
@@ -163,7 +155,7 @@ mod tests {
     use milena_runtime::Env;
 
     use super::*;
-    use crate::partition::{Isolation, TopicIdentity};
+    use crate::partition::{Deletion, Isolation, TopicIdentity};
     use crate::settings::PartitionSettings;
     use crate::storage::AssignedReplica;
     use crate::testing::image::id;
@@ -231,6 +223,17 @@ mod tests {
         world.clock.advance(Duration::from_millis(1));
         world.storage.delete_due();
         assert_eq!(world.deleted(), 0);
+    }
+
+    #[test]
+    fn an_active_segment_goes_once_all_its_records_are_deleted() {
+        let world = World::new(&[("log.retention.ms", "-1")]);
+        for (start, size_is_zero) in [(2, false), (3, true)] {
+            world.partition.advance_start(Offset(start), Deletion::Requested).unwrap();
+            world.run();
+            assert_eq!(world.partition.log().segment_base_offsets().collect::<Vec<_>>(), [Offset(start)]);
+            assert_eq!(world.partition.log().size() == 0, size_is_zero);
+        }
     }
 
     #[test]

@@ -46,6 +46,8 @@ impl Partition {
         let end = log.log_end_offset();
         log.recent_from() >= end
             && !log.has_verified_batches()
+            // Retention rolls a log whose records are all deleted.
+            && (log.log_start_offset() < end || log.size() == 0)
             && log.config().tiering.is_none()
             && !self.is_retired()
             && self.checkpoints().is_current()
@@ -78,6 +80,7 @@ mod tests {
     use milena_types::Offset;
 
     use super::*;
+    use crate::partition::Deletion;
     use crate::replicas::Replicas;
     use crate::testing::partitions::{EPOCH, append, follower_fetch, led_by, settings, tiered_settings, topic};
 
@@ -109,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_partition_is_active_again_before_it_has_work() {
-        let cases: [(&str, Change, i64); 12] = [
+        let cases: [(&str, Change, i64); 13] = [
             ("no work", |_| {}, 16 * 60),
             (
                 "a roll in an hour",
@@ -119,6 +122,7 @@ mod tests {
             ("retention in a minute", |it| it.set_settings(settings(&[("retention.ms", "60000")])), 0),
             ("retention in an hour", |it| it.set_settings(settings(&[("retention.ms", "3600000")])), 15),
             ("retention by size", |it| it.set_settings(settings(&[("retention.bytes", "0")])), 0),
+            ("all records deleted", |it| _ = it.advance_start(Offset(1), Deletion::Requested).unwrap(), 0),
             ("compaction now", |it| compact_after(it, "0"), 0),
             ("compaction in ten minutes", |it| compact_after(it, "600000"), 2),
             ("tiering", |it| it.set_settings(tiered_settings(&[])), 0),

@@ -7,9 +7,7 @@ use milena_log::{Checkpoint, DueSegments, Log, LogError, LogView, repair_snapsho
 use milena_types::Offset;
 use parking_lot::MutexGuard;
 
-use super::{
-    apply_mirror_limit, log_deletion, log_failure, remove_segments, report_future_timestamp, roll_deleted_mirror,
-};
+use super::{apply_mirror_limit, log_deletion, log_failure, remove_segments, report_future_timestamp, roll_if_deleted};
 use crate::partition::{Deletion, Partition};
 use crate::replicas::Replicas;
 use crate::storage::Storage;
@@ -19,7 +17,7 @@ use crate::storage::Storage;
 pub(crate) fn delete_old_segments(partitions: &[&Arc<Partition>], storage: &Storage, replicas: &Replicas) {
     let mut expiries = Vec::new();
     for &partition in partitions.iter().filter(|partition| storage.applies_retention() && may_delete(partition)) {
-        roll_deleted_mirror(partition, storage);
+        roll_if_deleted(partition, storage);
         expiries.push((partition, ok_or_log(partition, expire(partition, storage))));
     }
 
