@@ -13,11 +13,11 @@ use milena_operations::abbreviate;
 use serde_json::{Value, json};
 
 use super::cluster::execute::parse_rate;
-use super::lockout;
 use super::schema::compare::print_line;
 use super::state_file::plan::{Action, Kind, Plan, Target};
 use super::state_file::source::{Line, MAX_PROBLEMS, Problem};
 use super::state_file::{Cluster, StateFile, find_registry, requests, spare};
+use super::{lockout, stranding};
 
 /// The exit code of `--check` for a cluster that differs from the file.
 const DIFFERS: u8 = 5;
@@ -56,6 +56,8 @@ pub struct Arguments {
     rewrite_password: Vec<String>,
     #[command(flatten)]
     lockout: lockout::Arguments,
+    #[command(flatten)]
+    stranding: stranding::Arguments,
     #[command(flatten)]
     at: connect::Arguments,
 }
@@ -116,6 +118,13 @@ impl Arguments {
             match self.lockout.objection(admin, &plan.access_change()).await? {
                 Some(message) if self.execute => plan.problems.push(Problem { line: None, message }),
                 objection => plan.warnings.extend(objection),
+            }
+            for objection in self.stranding.objections(admin, plan).await? {
+                if self.execute {
+                    plan.problems.push(objection);
+                } else {
+                    plan.warnings.push(objection.message);
+                }
             }
             if self.execute {
                 plan.problems.append(&mut plan.denials);

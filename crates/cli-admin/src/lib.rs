@@ -20,6 +20,7 @@ pub mod quota;
 mod relay;
 pub mod schema;
 mod state_file;
+mod stranding;
 mod tiers;
 pub mod top;
 pub mod topic;

@@ -1,6 +1,8 @@
 //! `milena topic`.
 
 mod alter;
+mod redrive;
+mod remains;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -24,6 +26,7 @@ use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use self::alter::Alter;
+use self::redrive::Redrive;
 use super::ItemResults;
 use crate::relay;
 use crate::tiers::{self, Tiers, is_tiered};
@@ -57,6 +60,8 @@ enum Command {
     Create(Create),
     /// Adds partitions to a topic, or changes its replication factor.
     Alter(Alter),
+    /// Returns dead letters to their topics, each of them once.
+    Redrive(Redrive),
     /// Deletes topics with all their records.
     #[command(visible_alias = "rm")]
     Delete(Delete),
@@ -120,6 +125,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Describe { topics } => describe(admin, output, topics).await.context("describing topics"),
         Command::Create(create) => create.run(admin, output).await.context("creating topics"),
         Command::Alter(alter) => alter.run(admin, output).await,
+        Command::Redrive(redrive) => Box::pin(redrive.run(admin, output)).await,
         Command::Delete(delete) => delete.run(admin, output).await,
         Command::DeleteRecords { before } => delete_records(admin, output, before).await,
     })
@@ -189,6 +195,8 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
         let extends_tombstones = output.is_table() && extends_tombstones(admin, topic, &configs, &mut by_leader).await;
+        // The source of a mirror decides when its copy expires.
+        let retention = remains::retention(&configs).filter(|_| !read_only.contains_key(&topic.name));
         // This default depends on the topic's replicas.
         let is_raised = |entry: &ConfigEntry| entry.name == min_isr::KEY && entry.value.as_deref() != Some("1");
         configs.retain(|entry| !entry.is_default() || is_raised(entry));
@@ -196,7 +204,7 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
         let policies = policies.get(&topic.name).map_or(&[][..], Policies::all);
         let (notes, relay) = relays.traffic(&topic.name).map(|traffic| relay::describe(&traffic, &relays)).unzip();
         if output.is_table() {
-            show(output, topic, &configs, &partitions, read_only, policies);
+            show(output, topic, &configs, &partitions, read_only, policies, retention.as_deref());
             if extends_tombstones {
                 output.note("tombstones stay for 14 days while there is space, because delete.retention.ms is not set");
             }
@@ -251,6 +259,7 @@ fn show(
     partitions: &Table,
     read_only: Option<&str>,
     policies: &[Policy],
+    retention: Option<&str>,
 ) {
     let count = counted(topic.partitions.len() as u64, "partition", "partitions");
     output.note(&format!("topic {} ({}): {count}", topic.name, topic.id));
@@ -262,6 +271,9 @@ fn show(
     }
     for entry in configs {
         output.note(&format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("(secret)")));
+    }
+    if let Some(line) = retention {
+        output.note(&format!("  {line}"));
     }
     output.table(partitions);
     if let Some(error) = partitions.column("remote_error").find_map(Value::as_str) {
@@ -366,9 +378,14 @@ impl Delete {
             return Ok(ExitCode::SUCCESS);
         }
         let mut results = ItemResults::new("deleted");
-        for (name, deleted) in admin.delete_topics(&topics).await.context("deleting topics")? {
+        let outcomes = admin.delete_topics(&topics).await.context("deleting topics")?;
+        let has_deleted = outcomes.iter().any(|(_, deleted)| deleted.is_ok());
+        for (name, deleted) in outcomes {
             let ignored = self.if_exists && has_error_code(&deleted, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             results.add(output, &format!("topic {name}"), if ignored { Ok(()) } else { deleted });
+        }
+        if has_deleted {
+            remains::report_deleted_topics(admin, output).await;
         }
         Ok(results.end(output))
     }
@@ -408,5 +425,8 @@ async fn delete_records(admin: &Admin, output: Output, before: &[String]) -> Res
         }
     }
     output.table(&table);
+    if table.column("topic").next().is_some() {
+        output.note(remains::AFTER_DELETE_RECORDS);
+    }
     Ok(results.code())
 }

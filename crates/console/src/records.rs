@@ -1,6 +1,5 @@
 //! Reads, filters, formats and copies records.
 
-pub(crate) mod dead_letter;
 pub(crate) mod decoder;
 pub(crate) mod draft;
 pub(crate) mod export;

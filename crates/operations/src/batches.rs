@@ -11,7 +11,7 @@ use milena_records::{
     AnyBatch, Batch, BatchError, CompressionError, Decompressor, EndTransaction, Record, RecordError, any_batches,
 };
 
-pub use self::reader::{Needs, ReadError, Reader, max_decompressed_bytes, reserve};
+pub use self::reader::{COPIES, Needs, ReadError, Reader, copy_bytes, max_decompressed_bytes, reserve};
 
 /// A batch that is damaged or too large.
 #[derive(Debug, thiserror::Error)]
@@ -108,6 +108,11 @@ pub struct Fetched {
 }
 
 impl Fetched {
+    /// That of the response.
+    pub(crate) fn last_stable_offset(&self) -> i64 {
+        self.last_stable
+    }
+
     /// Frees the batches, and returns a lease for the `bytes` that a visit has made of them.
     pub fn into_lease(mut self, bytes: usize) -> Lease {
         self.lease.resize(bytes);

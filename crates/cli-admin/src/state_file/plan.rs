@@ -213,6 +213,20 @@ impl Change {
         }
     }
 
+    /// The topic to which this adds partitions, and their new count.
+    pub(crate) fn growth(&self) -> Option<(&str, i32)> {
+        let (Target::Topic(name), Action::Update) = (&self.target, self.action) else { return None };
+        Some((name, self.number(PARTITIONS)?))
+    }
+
+    /// Whether this makes the topic a compacted one.
+    pub(crate) fn compacts(&self, topic: &str) -> bool {
+        let is_compaction =
+            |field: &Field| field.name == "cleanup.policy" && field.new.iter().any(|list| list.contains("compact"));
+        matches!(&self.target, Target::Configs(it) if it.kind == ResourceType::Topic && it.name == topic)
+            && self.fields.iter().any(is_compaction)
+    }
+
     /// The new value of a field.
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Option<T> {
         self.fields.iter().find(|field| field.name == name)?.new.as_ref()?.parse().ok()

@@ -11,9 +11,9 @@ use milena_operations::cluster_state::min_isrs;
 use milena_operations::policies;
 use milena_operations::rebalance::Moves;
 
-use crate::ItemResults;
 use crate::cluster::execute::{MAX_OUTAGE_SECONDS, UNFINISHED, parse_rate, unless_interrupted, with_progress};
 use crate::cluster::moves;
+use crate::{ItemResults, stranding};
 
 #[derive(clap::Args)]
 pub(super) struct Alter {
@@ -31,6 +31,8 @@ pub(super) struct Alter {
     /// Validates the change without applying it.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    stranding: stranding::Arguments,
 }
 
 impl Alter {
@@ -38,6 +40,7 @@ impl Alter {
         let mut results = ItemResults::new(if self.dry_run { "can be altered" } else { "altered" });
         let item = format!("topic {}", self.topic);
         if let Some(count) = self.partitions {
+            self.stranding.check(admin, &self.topic, count).await?;
             let new = NewPartitions { count, assignments: None };
             for (_, altered) in admin.create_partitions(vec![(self.topic.clone(), new)], self.dry_run).await? {
                 results.add(output, &item, altered.map(drop));

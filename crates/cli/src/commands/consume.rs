@@ -2,7 +2,7 @@
 
 mod decode;
 mod end_offsets;
-mod filter;
+pub mod filter;
 mod print;
 mod schema_hint;
 mod share;

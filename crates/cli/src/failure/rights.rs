@@ -63,6 +63,10 @@ fn needed(invocation: &Invocation, kind: ResourceType, names: &[String]) -> &'st
         ("topic", "alter", Topic) if !invocation.has("partitions") => &[Describe, AlterConfigs],
         ("topic", "alter", Topic) => &[Alter],
         ("topic", "alter", Cluster) => &[Alter, AlterConfigs],
+        ("topic", "redrive", Topic) if is_argument("topic") => &[Read],
+        ("topic", "redrive", Topic) if names.iter().any(|it| it.ends_with(".returned")) => &[Read, Write, Create],
+        ("topic", "redrive", Topic) => &[Read, Write],
+        ("topic", "redrive", TransactionalId) => &[Write],
         ("topic", "delete" | "delete-records", Topic) | ("group", "delete" | "delete-offsets", Group) => &[Delete],
 
         ("group", "copy", Group) if is_argument("from") => &[Describe],

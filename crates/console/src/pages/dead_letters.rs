@@ -8,17 +8,19 @@ use askama::Template;
 use milena_client::{RecordMetadata, Topic};
 use milena_http::Response;
 use milena_operations::batches::Visibility;
+use milena_operations::dead_letters::{Error, Outcome, Place, Redrive, Report};
+use tokio::time::timeout;
 
 use super::messages::{Selection, cursor, length, select};
 use crate::context::Context;
 use crate::error::{PageError, Result};
-use crate::records::original::{Original, destination, parse_place};
-use crate::records::outgoing::Sender;
+use crate::records::original::{access, parse_place};
+use crate::records::outgoing::CLOSE_TIMEOUT;
 use crate::records::query::RecordQuery;
 use crate::records::scan::{Hit, Scan};
 
 const MAX_LETTERS: usize = 500;
-/// No record is sent with less time left, because its outcome might stay unknown.
+/// No record is read with less time left, which is for the last transaction.
 const SEND_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Template)]
@@ -27,8 +29,16 @@ struct PreviewPage<'a> {
     cx: &'a Context,
     topic: &'a Topic,
     hits: Vec<Hit>,
+    /// The places of the hits that have a receipt, or why that is unknown.
+    returned: Result<BTreeSet<Place>>,
     offline: usize,
     next: Option<String>,
+}
+
+impl PreviewPage<'_> {
+    fn has_returned(&self, hit: &Hit) -> bool {
+        self.returned.as_ref().is_ok_and(|places| places.contains(&(hit.partition, hit.offset)))
+    }
 }
 
 #[derive(Template)]
@@ -36,9 +46,13 @@ struct PreviewPage<'a> {
 struct ResultPage<'a> {
     cx: &'a Context,
     topic: &'a Topic,
-    returned: Vec<((i32, i64), RecordMetadata)>,
-    failed: Vec<((i32, i64), PageError)>,
-    untried: &'a [(i32, i64)],
+    returned: Vec<(Place, RecordMetadata)>,
+    already_returned: usize,
+    failed: Vec<(Place, PageError)>,
+    /// Without a known outcome. Their receipts make it safe to send them again.
+    remaining: Vec<Place>,
+    /// What has ended the run early, other than the time.
+    error: Option<PageError>,
 }
 
 pub(crate) async fn preview(cx: &Context) -> Result<Response> {
@@ -48,7 +62,22 @@ pub(crate) async fn preview(cx: &Context) -> Result<Response> {
     let (mut hits, rest) = Scan { cx, query, newest_first: false, limit: MAX_LETTERS }.run(spans).await?;
     hits.retain(|hit| hit.visibility != Visibility::Aborted);
     let next = (length(&rest) > 0).then(|| cx.link("at", cursor(&rest, false)));
-    cx.page(&topic.name, &PreviewPage { cx, topic: &topic, hits, offline: offline.len(), next })
+
+    let returned = timeout(cx.cluster().time_left() / 2, find_returned(cx, &topic, &hits)).await;
+    let returned = returned.unwrap_or_else(|_| Err(PageError::timed_out()));
+    cx.page(&topic.name, &PreviewPage { cx, topic: &topic, hits, returned, offline: offline.len(), next })
+}
+
+async fn find_returned(cx: &Context, queue: &Topic, hits: &[Hit]) -> Result<BTreeSet<Place>> {
+    let redrive = Redrive::open(access(cx), &queue.name, true).await?;
+    let mut returned = BTreeSet::new();
+    for hit in hits {
+        let place = (hit.partition, hit.offset);
+        if redrive.has_returned(place, hit.letter.as_ref()).await? {
+            returned.insert(place);
+        }
+    }
+    Ok(returned)
 }
 
 pub(crate) async fn send(cx: &Context) -> Result<Response> {
@@ -59,42 +88,42 @@ pub(crate) async fn send(cx: &Context) -> Result<Response> {
     if !(1..=MAX_LETTERS).contains(&places.len()) {
         return Err(PageError::invalid(format!("Select between 1 and {MAX_LETTERS} records.")));
     }
-    let mut page = ResultPage { cx, topic: &topic, returned: Vec::new(), failed: Vec::new(), untried: &places };
-    let mut sender = Sender::default();
-    while let Some((&place, rest)) = page.untried.split_first() {
-        let Some(outcome) = send_one(cx, &topic, place, &mut sender).await.transpose() else { break };
-        page.untried = rest;
+
+    let mut redrive = Redrive::open(access(cx), &topic.name, false).await?;
+    let error = send_in_time(cx, &mut redrive, &places).await.err().map(PageError::from);
+    redrive.close(CLOSE_TIMEOUT).await;
+
+    let mut page = ResultPage {
+        cx,
+        topic: &topic,
+        returned: Vec::new(),
+        already_returned: 0,
+        failed: Vec::new(),
+        remaining: places,
+        error,
+    };
+    for Report { place, outcome, .. } in redrive.take_reports() {
+        page.remaining.retain(|other| *other != place);
         match outcome {
-            Ok(written) => page.returned.push((place, written)),
-            Err(error) => page.failed.push((place, error)),
+            Outcome::Returned(written) => page.returned.extend(written.map(|written| (place, written))),
+            Outcome::AlreadyReturned => page.already_returned += 1,
+            Outcome::Failed(error) => page.failed.push((place, error.into())),
         }
     }
-    sender.close().await;
     cx.page(&topic.name, &page)
 }
 
-/// `None` if the page has no time left for it.
-async fn send_one(
-    cx: &Context,
-    queue: &Topic,
-    place: (i32, i64),
-    sender: &mut Sender,
-) -> Result<Option<RecordMetadata>> {
-    let to = cx.params.get("to");
-    let read = async {
-        let mut original = Original::read(cx, &queue.name, place).await?;
-        if to.is_none() || original.is_dead_letter() {
-            original = original.restore(cx).await?;
+/// Sends as many letters as the page has time for.
+async fn send_in_time(cx: &Context, redrive: &mut Redrive, places: &[Place]) -> Result<(), Error> {
+    let add_all = async {
+        for place in places {
+            redrive.add_place(*place, cx.params.get("to")).await?;
         }
-        Ok::<_, PageError>((destination(cx, to.unwrap_or(&original.topic)).await?, original))
+        Ok(())
     };
-    let Some(time) = cx.cluster().time_left().checked_sub(SEND_TIME) else { return Ok(None) };
-    let Ok(read) = tokio::time::timeout(time, read).await else { return Ok(None) };
-    let (topic, original) = read?;
-    match sender.send(cx, &topic.name, original.partition_in(&topic), &original.record).await {
-        Err(error) if error.is_outage() => {
-            Err(PageError::new(error.status, format!("It may have been written. {error}")))
-        }
-        written => written.map(Some),
-    }
+    let added = timeout(cx.cluster().time_left().saturating_sub(SEND_TIME), add_all).await.unwrap_or(Ok(()));
+
+    // A letter that cannot be read now must not keep the earlier ones back.
+    let flushed = timeout(cx.cluster().time_left(), redrive.flush()).await.unwrap_or(Ok(()));
+    added.and(flushed)
 }

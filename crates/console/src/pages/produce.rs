@@ -3,6 +3,7 @@
 use askama::Template;
 use milena_client::Topic;
 use milena_http::{Response, StatusCode};
+use milena_operations::dead_letters::Original;
 
 use super::partition::named_partition;
 use crate::context::{Context, redirect};
@@ -11,8 +12,8 @@ use crate::internal_topics;
 use crate::records::decoder::Decoder;
 use crate::records::draft::{Draft, Source};
 use crate::records::fetch::blocking;
-use crate::records::original::{Original, destination, parse_place};
-use crate::records::outgoing::Sender;
+use crate::records::original::{access, parse_place};
+use crate::records::outgoing;
 
 #[derive(Template)]
 #[template(path = "produce.html")]
@@ -94,7 +95,7 @@ pub(crate) async fn send(cx: &Context) -> Result<Response> {
 
 async fn produce(cx: &Context, page: &ProducePage<'_>) -> Result<Response> {
     let (topic, original) = match page.copy {
-        Some(place) => (destination(cx, &page.to).await?, Some(original(cx, page.topic, place).await?)),
+        Some(place) => (access(cx).destination(&page.to).await?, Some(original(cx, page.topic, place).await?)),
         None => (cx.topic().await?, None),
     };
     // The producer would retry until the page times out.
@@ -110,11 +111,18 @@ async fn produce(cx: &Context, page: &ProducePage<'_>) -> Result<Response> {
         Ok((draft.encode(&target, source)?, original))
     };
     let (record, original) = blocking(encode).await?;
-    let kept = original.filter(|it| it.record.key == record.key).and_then(|it| it.partition_in(&topic));
-    let mut sender = Sender::default();
-    let delivered = sender.send(cx, &topic.name, chosen.map(|it| it.partition).or(kept), &record).await;
-    sender.close().await;
-    let delivered = delivered?;
+    let kept = original.as_ref().filter(|it| it.record.key == record.key).and_then(|it| it.partition_in(&topic));
+    let partition = chosen.map(|it| it.partition).or(kept);
+
+    let delivered = match original {
+        Some(mut letter) if cx.params.has("return") => {
+            letter.record = record;
+            letter.topic = topic.name.to_string();
+            letter.partition = partition;
+            Box::pin(outgoing::send_letter(cx, &page.topic.name, letter)).await?
+        }
+        _ => outgoing::send(cx, &topic.name, partition, &record).await?,
+    };
     let partition = delivered.partition.to_string();
     let offset = delivered.offset.map(|it| it.to_string()).unwrap_or_default();
     redirect(
@@ -124,6 +132,7 @@ async fn produce(cx: &Context, page: &ProducePage<'_>) -> Result<Response> {
 }
 
 async fn original(cx: &Context, topic: &Topic, place: (i32, i64)) -> Result<Original> {
-    let original = Original::read(cx, &topic.name, place).await?;
-    if cx.params.has("return") { original.restore(cx).await } else { Ok(original) }
+    let access = access(cx);
+    let original = Original::read(&access, &topic.name, place).await?;
+    Ok(if cx.params.has("return") { original.restore(&access).await? } else { original })
 }

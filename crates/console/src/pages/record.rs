@@ -6,7 +6,8 @@ use askama::Template;
 use milena_client::Topic;
 use milena_client::admin::OffsetSpec;
 use milena_http::Response;
-use milena_operations::batches::{Fetched, StoredRecord, Unreadable, Visibility};
+use milena_operations::batches::{Fetched, Reader, StoredRecord, Unreadable, Visibility};
+use milena_operations::dead_letters::DeadLetter;
 use milena_records::{Batch, EndTransaction, layout};
 use milena_schema::Part;
 
@@ -15,9 +16,8 @@ use crate::context::{Context, download, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
 use crate::params::url;
-use crate::records::dead_letter::DeadLetter;
 use crate::records::decoder::bytes_of;
-use crate::records::fetch::{MAX_FETCH_BYTES, blocking, reader};
+use crate::records::fetch::{MAX_FETCH_BYTES, blocking};
 use crate::records::payload::{Detail, Format, Payload, hex};
 use crate::records::query::RecordQuery;
 use crate::records::scan::Scan;
@@ -81,7 +81,7 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let query = RecordQuery::new(cx)?;
     let at = online_partition(cx, &topic)?;
     let offset = cx.params.required_number("offset")?;
-    let fetched = reader(cx.client(), cx.options.read_memory()).fetch(&at, offset, MAX_FETCH_BYTES).await?;
+    let fetched = Reader::copying(cx.client(), cx.options.read_memory()).fetch(&at, offset, MAX_FETCH_BYTES).await?;
     if let Some(part) = [Part::Key, Part::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
         // Unlike the page, a download cannot show a wrong checksum.
         let raw = move |it: &StoredRecord<'_>| {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use milena_client::admin::NewPartitions;
 use milena_client::{Error, Topic, TopicPartition};
-use milena_http::Response;
-use milena_operations::{abbreviate, policies};
+use milena_http::{Response, StatusCode};
+use milena_operations::{abbreviate, policies, stranding};
 use milena_protocol::ErrorCode;
 
 use super::topics::METADATA_RETRY;
@@ -13,9 +13,11 @@ use crate::cluster::optional;
 use crate::context::{Context, redirect};
 use crate::error::{PageError, Result, single};
 use crate::internal_topics;
+use crate::params::trim;
 
 /// The offset with which DeleteRecords deletes all committed records.
 const HIGH_WATERMARK: i64 = -1;
+const STRANDING_CONFIRMATION: &str = "strand values";
 
 pub(crate) async fn empty(cx: &Context) -> Result<Response> {
     let topic = changeable_topic(cx).await?;
@@ -54,6 +56,16 @@ pub(crate) async fn add_partitions(cx: &Context) -> Result<Response> {
     let count: i32 = cx.params.required_number("partitions")?;
     let topic = changeable_topic(cx).await?;
     let name = &*topic.name;
+    if trim(cx.params.text("confirm")) != STRANDING_CONFIRMATION
+        && stranding::strands_values(cx.admin(), name, count).await?
+    {
+        // At this status, `forms.js` asks for the field and sends the form again.
+        let reason = stranding::REASON;
+        let message =
+            format!("Nothing was changed. Topic {name} {reason}. Type `{STRANDING_CONFIRMATION}` to confirm.");
+        return Err(PageError::new(StatusCode::PRECONDITION_REQUIRED, message));
+    }
+
     let new = NewPartitions { count, assignments: None };
     single(cx.admin().create_partitions(vec![(name.to_owned(), new)], false).await?)?;
     // Brokers learn of the partitions after the controller has responded.

@@ -2,13 +2,13 @@
 //!
 //! A browser changes line breaks and zero bytes, so each part of a copy gets a format that restores its exact bytes.
 
+use milena_operations::dead_letters::{Outgoing, OwnedHeader};
 use milena_operations::numbers::NumberType;
 use milena_schema::{Decoded, Format as SchemaFormat, Frame, LogicalTypes, Part, SchemaError};
 use serde_json::Value;
 
 use super::decoder::Decoder;
 use super::header_lines;
-use super::outgoing::{Header, Outgoing};
 use super::payload::{Format, choices, hex, is_printable, parse_hex};
 use crate::error::{PageError, Result};
 use crate::params::Params;
@@ -108,7 +108,7 @@ impl Field {
         &self,
         destination: &Decoder,
         source: Option<Source<'_>>,
-        headers: &mut Vec<Header>,
+        headers: &mut Vec<OwnedHeader>,
     ) -> Result<Option<Vec<u8>>> {
         let Self { part, ref text, .. } = *self;
         let invalid = |reason: &str| PageError::invalid(format!("The {} {reason}.", part.name()));
@@ -119,8 +119,8 @@ impl Field {
         let ignored = || invalid("has a text that its format would ignore. Choose another format");
         Ok(Some(match (self.format.as_str(), source) {
             (UNCHANGED, _) if !text.is_empty() => return Err(ignored()),
-            ("null", Some(source)) if !text.is_empty() && source.record.bytes(part).is_none() => return Err(ignored()),
-            (UNCHANGED, Some(source)) => return Ok(source.record.bytes(part).map(<[u8]>::to_vec)),
+            ("null", Some(source)) if !text.is_empty() && source.bytes(part).is_none() => return Err(ignored()),
+            (UNCHANGED, Some(source)) => return Ok(source.bytes(part).map(<[u8]>::to_vec)),
             ("null", _) => return Ok(None),
             _ if text.is_empty() && part == Part::Key => return Ok(None),
             ("", _) => text.as_str().into(),
@@ -154,15 +154,19 @@ impl Field {
 }
 
 impl Source<'_> {
+    fn bytes(&self, part: Part) -> Option<&[u8]> {
+        if part == Part::Key { self.record.key.as_deref() } else { self.record.value.as_deref() }
+    }
+
     fn decode(self, part: Part) -> Result<Option<Decoded>, SchemaError> {
         let header =
             part.find_header(self.record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())));
-        self.decoder.decode_bytes(self.record.bytes(part), header, part, LogicalTypes::Readable)
+        self.decoder.decode_bytes(self.bytes(part), header, part, LogicalTypes::Readable)
     }
 
     /// A format and a text that encode to the bytes of the part. `None` if it is too long.
     fn editable(self, part: Part) -> Option<(String, String)> {
-        let Some(bytes) = self.record.bytes(part) else {
+        let Some(bytes) = self.bytes(part) else {
             return Some((if part == Part::Key { "" } else { "null" }.to_owned(), String::new()));
         };
         if bytes.len() > MAX_TEXT_BYTES {
@@ -194,7 +198,7 @@ impl Source<'_> {
     fn encode(self, part: Part, json: &str, has_header: bool) -> Result<Vec<u8>, SchemaError> {
         let no_schema = || SchemaError::NotFound("the original has no schema".to_owned());
         let Decoded { json: unedited, origin } = self.decode(part)?.ok_or_else(no_schema)?;
-        let bytes = self.record.bytes(part).unwrap_or_default();
+        let bytes = self.bytes(part).unwrap_or_default();
         if json == unedited {
             return Ok(bytes.to_vec());
         }

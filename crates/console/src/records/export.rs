@@ -8,7 +8,7 @@ use bytes::Bytes;
 use milena_client::TopicPartition;
 use milena_http::{Body, StatusCode};
 use milena_memory::Share;
-use milena_operations::batches::{Fetched, Needs, Reader, StoredRecord, Visibility};
+use milena_operations::batches::{COPIES, Fetched, Needs, Reader, StoredRecord, Visibility};
 use milena_operations::record_json::JsonRecord;
 use milena_records::Record;
 use milena_schema::{LogicalTypes, Part};
@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep};
 
-use super::fetch::{COPIES, MAX_FETCH_BYTES, blocking, reader};
+use super::fetch::{MAX_FETCH_BYTES, blocking};
 use super::query::RecordQuery;
 use super::scan::Spans;
 use crate::context::Context;
@@ -42,7 +42,7 @@ pub(crate) async fn start(cx: &Context, query: Arc<RecordQuery>, spans: Spans) -
     let permit = EXPORTS.try_acquire().map_err(busy)?;
     // Reports a missing Read permission before the download begins.
     if let Some((partition, range)) = spans.iter().find(|(_, range)| !range.is_empty()) {
-        reader(cx.client(), cx.options.read_memory()).fetch(partition, range.start, 1).await?;
+        Reader::copying(cx.client(), cx.options.read_memory()).fetch(partition, range.start, 1).await?;
     }
 
     let session = Arc::clone(&cx.session);

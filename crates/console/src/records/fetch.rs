@@ -1,19 +1,13 @@
 //! The limits of reading records.
 
-use milena_client::Client;
 use milena_http::StatusCode;
-use milena_memory::Share;
-use milena_operations::batches::{Fault, Needs, ReadError, Reader, Unreadable};
-use milena_records::Record;
+use milena_operations::batches::{Fault, ReadError, Unreadable};
 use tokio::sync::Semaphore;
 
 use crate::error::{PageError, Result};
 
 /// The size of one fetch. A broker exceeds it only for a single larger batch.
 pub(crate) const MAX_FETCH_BYTES: usize = 1 << 20;
-/// A search has a record as stored, as hex or JSON, and in lower case.
-pub(crate) const COPIES: usize = 3;
-const HEADER_BYTES: usize = 64;
 
 /// Bounds the threads that decode records, over all visitors.
 static DECODERS: Semaphore = Semaphore::const_new(2);
@@ -35,16 +29,6 @@ impl From<ReadError> for PageError {
             ReadError::Memory(error) => error.into(),
         }
     }
-}
-
-/// Reads the records of a page.
-pub(crate) fn reader<'a>(client: &'a Client, memory: &'a Share) -> Reader<'a> {
-    Reader { client, memory, needs: Needs { bytes: 0, copies: COPIES, copy_bytes } }
-}
-
-pub(crate) fn copy_bytes(Record { key, value, headers, .. }: &Record<'_>) -> usize {
-    let parts: usize = [key, value].into_iter().flatten().map(|part| part.len()).sum();
-    parts + headers.encoded().len() + HEADER_BYTES * headers.len()
 }
 
 /// Runs work that decompresses, waits for a schema registry or reads files, without blocking the HTTP thread.

@@ -1,18 +1,18 @@
 //! Headers as the lines of a text area. A line is `name=value`, or for any other name and value `"name"="JSON string"`,
 //! `"name"=0x00ff` or `"name"=null`.
 
+use milena_operations::dead_letters::OwnedHeader;
 use milena_operations::json_text::Tokens;
 use serde_json::Value;
 
-use super::outgoing::Header;
 use super::payload::{hex, is_printable, parse_hex};
 use crate::direction;
 use crate::error::{PageError, Result};
 use crate::params::trim;
 
-pub(super) fn format(headers: &[Header]) -> String {
+pub(super) fn format(headers: &[OwnedHeader]) -> String {
     let is_control = |c: char| c.is_control() || direction::is_control(c);
-    let line = |(name, value): &Header| {
+    let line = |(name, value): &OwnedHeader| {
         let is_plain_name = trim(name) == name && !name.contains(|c: char| is_control(c) || matches!(c, '=' | '"'));
         let value = match value.as_deref().map(|bytes| (bytes, str::from_utf8(bytes))) {
             None => "null".to_owned(),
@@ -27,7 +27,7 @@ pub(super) fn format(headers: &[Header]) -> String {
     headers.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<Header>> {
+pub(super) fn parse(text: &str) -> Result<Vec<OwnedHeader>> {
     const FORMS: &str = r#"name=value, "name"="JSON string", "name"=0x00ff or "name"=null"#;
     let invalid = |line| PageError::invalid(format!("`{line}` in the field `headers` is not {FORMS}."));
     text.lines()
@@ -36,7 +36,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Header>> {
         .collect()
 }
 
-fn parse_line(line: &str) -> Option<Header> {
+fn parse_line(line: &str) -> Option<OwnedHeader> {
     if !trim(line).starts_with('"') {
         return line.split_once('=').map(|(name, value)| (trim(name).to_owned(), Some(value.into())));
     }
@@ -58,7 +58,7 @@ mod tests {
         let values: [&[u8]; 8] = [b"", b" a ", b"null", b"0x00", b"\"a\"", b"a\r\n\r", b"\0", b"\xff"];
         for name in ["a", "", " a", "a=b", "\"a\"", "a\r\n\0", "\u{feff}é"] {
             let values = values.iter().map(|value| Some(value.to_vec())).chain([None]);
-            let headers: Vec<Header> = values.map(|value| (name.to_owned(), value)).collect();
+            let headers: Vec<OwnedHeader> = values.map(|value| (name.to_owned(), value)).collect();
             let text = format(&headers);
             assert!(!text.contains(['\r', '\0']), "{text:?}");
             assert_eq!(parse(&text.replace('\n', "\r\n")).unwrap(), headers);

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use milena_client::TopicPartition;
-use milena_operations::batches::{StoredRecord, Visibility, reserve};
+use milena_operations::batches::{Reader, StoredRecord, Visibility, reserve};
+use milena_operations::dead_letters::DeadLetter;
 use milena_schema::Part;
 use tokio::sync::Semaphore;
 
-use super::dead_letter::DeadLetter;
-use super::fetch::{MAX_FETCH_BYTES, blocking, reader};
+use super::fetch::{MAX_FETCH_BYTES, blocking};
 use super::payload::{Detail, Format, Payload};
 use super::query::RecordQuery;
 use crate::context::Context;
@@ -175,7 +175,7 @@ impl Scan<'_> {
     /// Adds one fetch to a window.
     async fn read(&self, lane: &Lane, mut window: Window, capacity: usize) -> Result<Window> {
         let wanted = lane.window.saturating_mul(ASSUMED_RECORD_BYTES).max(window.bytes as i64);
-        let reader = reader(self.cx.client(), self.cx.options.read_memory());
+        let reader = Reader::copying(self.cx.client(), self.cx.options.read_memory());
         let mut fetched = reader.fetch(&lane.partition, window.next, (wanted as usize).min(MAX_FETCH_BYTES)).await?;
         window.bytes += fetched.bytes.len();
         let (query, newest_first) = (Arc::clone(&self.query), self.newest_first);

@@ -33,6 +33,7 @@ fn a_single_run_heals_what_it_can_and_the_returning_broker_reports_its_strays() 
     let doctor = || outcome(&server, "doctor").1;
     wait_until("the empty broker", || doctor().contains("no replicas on broker 4"));
     wait_until("the strays", || doctor().contains("in stray directories: "));
+    assert_output(&server, "topic delete t", 0, "the *-stray directories on broker 4 may have records too");
     for entry in std::fs::read_dir(cluster.data_dir(4)).unwrap().flatten() {
         if entry.file_name().to_string_lossy().ends_with("-stray") {
             std::fs::remove_dir_all(entry.path()).unwrap();

@@ -24,6 +24,15 @@ const USUAL_BATCH_BYTES: usize = 1 << 20;
 const OVERHEAD_BYTES: usize = 64 << 10;
 const MAX_DECOMPRESSED_BYTES: usize = 32 << 20;
 const MAX_WAIT: Duration = Duration::from_secs(5);
+/// A search has a record as stored, as hex or JSON, and in lower case. A copy has it on the way to a broker.
+pub const COPIES: usize = 3;
+const HEADER_BYTES: usize = 64;
+
+/// The memory for a record with keys, values and headers of its own.
+pub fn copy_bytes(Record { key, value, headers, .. }: &Record<'_>) -> usize {
+    let parts: usize = [key, value].into_iter().flatten().map(|part| part.len()).sum();
+    parts + headers.encoded().len() + HEADER_BYTES * headers.len()
+}
 
 /// Limit on the records of one batch.
 pub fn max_decompressed_bytes(memory: &Share) -> usize {
@@ -70,7 +79,12 @@ pub struct Reader<'a> {
     pub needs: Needs,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    /// For a visitor that searches or copies the records.
+    pub fn copying(client: &'a Client, memory: &'a Share) -> Self {
+        Self { client, memory, needs: Needs { bytes: 0, copies: COPIES, copy_bytes } }
+    }
+
     /// Fetches from `offset`, up to the high watermark.
     ///
     /// # Errors

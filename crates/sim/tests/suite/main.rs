@@ -14,6 +14,7 @@ mod machines;
 mod mirror;
 mod offsets;
 mod reauthentication;
+mod redrive;
 mod registry;
 mod relay;
 mod repair;

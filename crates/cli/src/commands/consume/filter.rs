@@ -7,10 +7,11 @@ use crate::failure::usage;
 
 const HEADING: &str = "Filter options (can be repeated; all must match)";
 
+/// The flags of `consume` and `topic redrive`.
 #[derive(clap::Args)]
 #[group(skip)]
-pub(super) struct Arguments {
-    /// Prints only records whose key contains this text, ignoring case and the spelling of JSON
+pub struct Arguments {
+    /// Selects the records whose key contains this text, ignoring case and the spelling of JSON
     #[arg(long, value_name = "TEXT", help_heading = HEADING, allow_negative_numbers = true)]
     key: Vec<String>,
     /// As --key, for the value
@@ -26,7 +27,8 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    pub(super) fn parse(&self) -> Result<Filter> {
+    /// Fails for a comparison that is not valid.
+    pub fn parse(&self) -> Result<Filter> {
         let mut filter = Filter::default();
         self.key.iter().for_each(|text| filter.add_key(text));
         self.value.iter().for_each(|text| filter.add_value(text));

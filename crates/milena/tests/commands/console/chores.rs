@@ -47,6 +47,10 @@ fn grow_and_empty(server: &Server, site: &Site) {
     ] {
         site.post(path, form).assert(status, text);
     }
+    produce_json(server, "table", [json!({ "key": "k", "value": "v" })]);
+    site.post("/partitions", "topic=table&partitions=9").assert(428, "Type `strand values`");
+    site.submit("/partitions", "topic=table&partitions=9&confirm=strand+values");
+
     produce(server, "jobs -p 1", "4\n");
     site.expect("/partitions?topic=jobs", "Records 4");
     site.expect(&site.submit("/topics/empty", "topic=jobs&confirm=jobs"), "Records 0").assert(200, "jobs-0 1 1 1 3 3");

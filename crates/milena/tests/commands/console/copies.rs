@@ -139,11 +139,32 @@ fn dead_letters_return_to_their_partition_without_the_headers_of_their_failure()
     result.assert(200, "0:5 failed Topic absent").assert(200, "_schemas is an internal topic");
 
     site.get("/record?topic=failed&partition=0&offset=1").assert(200, &format!("Dead letter from t : {MARKUP}"));
-    site.submit("/produce", &format!("value=5&{}", fields(&site.get("/produce?topic=failed&copy=0:1&return=1"))));
+    produce_json(&server, "failed", [letter(Some("wrong"), &format!("x-original-url=u {}", headers[1]))]);
+    site.submit("/produce", &format!("value=5&{}", fields(&site.get("/produce?topic=failed&copy=0:8&return=1"))));
+    wait_until("the commit's markers", || contents(&server, "t:5").len() >= 6);
     assert_eq!(contents(&server, "t:5"), Vec::from_iter((0..6).map(|n| format!("-1:/1:3{n}/x-original-url=75"))));
     site.post("/dead-letters", "topic=failed&record=0:7").assert(200, "No header names");
     return_all(&site, "topic=failed&header=plain&to=t").assert(200, "1 returned, 0 failed");
     site.post("/dead-letters", "topic=failed").assert(400, "Select between");
+}
+
+#[test]
+fn a_returned_letter_is_marked_and_returns_no_second_time() {
+    let server = server();
+    run(&server, "topic create t failed -p 1");
+    produce_json(&server, "failed", ["a", "b", "c"].map(|value| letter(Some(value), "__connect.errors.topic=t")));
+    let site = Site::standalone(&server, "");
+    let form = |offset: u32| fields(&site.get(&format!("/produce?topic=failed&copy=0:{offset}&return=1")));
+    run(&server, "topic redrive failed --value a --execute");
+    site.submit("/produce", &form(1));
+
+    let preview = site.expect("/dead-letters?topic=failed", "0:1 returned").assert(200, "0:0 returned");
+    let boxes = preview.between("name=\"record\" value=\"", ">");
+    assert_eq!(Vec::from_iter(boxes.iter().map(|it| it.ends_with("checked"))), [false, false, true]);
+
+    site.post("/produce", &form(0)).assert(400, "already returned");
+    let all = "topic=failed&record=0:0&record=0:1&record=0:2";
+    site.post("/dead-letters", all).assert(200, "1 returned, 0 failed, 2 already returned");
 }
 
 #[test]
@@ -157,5 +178,6 @@ fn a_share_groups_dead_letter_is_read_again_from_its_source() {
     let headers = "__dlq.errors.topic=t __dlq.errors.partition=0 __dlq.errors.offset";
     produce_json(&server, "dlq.g", letters.map(|(value, offset)| letter(value, &format!("{headers}={offset}"))));
     return_all(&Site::standalone(&server, ""), "topic=dlq.g").assert(200, "4 returned, 2 failed");
+    wait_until("the commit's markers", || contents(&server, "t").len() >= 6);
     assert_eq!(run(&server, "consume t --from 2 -e -f %s[%h]"), "a[own=1]a[own=1]b[]c[]");
 }

@@ -1,7 +1,8 @@
 //! Recognizes a dead letter by the headers that name its source.
 
-use milena_operations::numbers::NumberType;
 use milena_records::Headers;
+
+use crate::numbers::NumberType;
 
 /// Limits the texts that are taken from headers. A topic's name is shorter.
 const MAX_TEXT_BYTES: usize = 300;
@@ -10,6 +11,8 @@ const MAX_TEXT_BYTES: usize = 300;
 struct Convention {
     /// Precedes `topic`, `partition` and `offset`.
     source: &'static str,
+    /// Follows `source` in the header that names the consumer.
+    group: Option<&'static str>,
     cause: &'static str,
     /// The prefixes of its other headers.
     others: &'static [&'static str],
@@ -21,26 +24,42 @@ const SPRING: &[&str] = &["kafka_dlt-", "kafka_original-", "kafka_exception-", "
 /// Kafka Connect (KIP-298), Kafka Streams (KIP-1034), share groups (KIP-1191), Spring Kafka with and without retry topics,
 /// and Spring Cloud Stream.
 static CONVENTIONS: [Convention; 6] = [
-    Convention { source: "__connect.errors.", cause: "__connect.errors.exception.message", others: &[] },
-    Convention { source: "__streams.errors.", cause: "__streams.errors.message", others: &[] },
-    Convention { source: SHARE_GROUP, cause: "__dlq.errors.message", others: &[] },
-    Convention { source: "kafka_original-", cause: "kafka_exception-message", others: SPRING },
-    Convention { source: "kafka_dlt-original-", cause: "kafka_dlt-exception-message", others: SPRING },
-    Convention { source: "x-original-", cause: "x-exception-message", others: &["x-exception-"] },
+    Convention {
+        source: "__connect.errors.",
+        group: Some("connector.name"),
+        cause: "__connect.errors.exception.message",
+        others: &[],
+    },
+    Convention { source: "__streams.errors.", group: None, cause: "__streams.errors.message", others: &[] },
+    Convention { source: SHARE_GROUP, group: Some("group"), cause: "__dlq.errors.message", others: &[] },
+    Convention { source: "kafka_original-", group: None, cause: "kafka_exception-message", others: SPRING },
+    Convention {
+        source: "kafka_dlt-original-",
+        group: Some("consumer-group"),
+        cause: "kafka_dlt-exception-message",
+        others: SPRING,
+    },
+    Convention { source: "x-original-", group: None, cause: "x-exception-message", others: &["x-exception-"] },
 ];
 
 /// The source of a dead letter, and why it failed.
-pub(crate) struct DeadLetter {
+pub struct DeadLetter {
     convention: &'static Convention,
-    pub(crate) topic: String,
-    pub(crate) partition: Option<i32>,
-    pub(crate) offset: Option<i64>,
-    pub(crate) cause: String,
+    /// The source's topic.
+    pub topic: String,
+    /// The source's partition.
+    pub partition: Option<i32>,
+    /// The source's offset.
+    pub offset: Option<i64>,
+    /// The group or the connector in which it failed.
+    pub(super) group: Option<String>,
+    /// The message of the failure, or an empty text.
+    pub cause: String,
 }
 
 impl DeadLetter {
     /// A record that has failed repeatedly has several sets of headers, and the last one counts.
-    pub(crate) fn of(headers: Headers<'_>) -> Option<Self> {
+    pub fn of(headers: Headers<'_>) -> Option<Self> {
         let is_named =
             |key: &[u8], prefix: &str, name: &str| key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes());
         let found =
@@ -58,12 +77,13 @@ impl DeadLetter {
             topic: source("topic").filter(|name| !name.is_empty()).map(text)?,
             partition: source("partition").and_then(number).and_then(|index| index.try_into().ok()),
             offset: source("offset").and_then(number),
+            group: convention.group.and_then(source).map(text),
             cause: cause.map(text).unwrap_or_default(),
         })
     }
 
     /// Whether a header describes the failure, and so was not part of the record.
-    pub(super) fn has_added(&self, name: &str) -> bool {
+    pub fn has_added(&self, name: &str) -> bool {
         // Applications have headers such as `x-original-url`.
         if let Some(rest) = name.strip_prefix("x-original-")
             && !["topic", "partition", "offset", "timestamp", "timestamp-type"].contains(&rest)
@@ -74,7 +94,7 @@ impl DeadLetter {
     }
 
     /// A share group leaves out the record's headers, and by default its key and value.
-    pub(crate) fn is_partial(&self) -> bool {
+    pub fn is_partial(&self) -> bool {
         self.convention.source == SHARE_GROUP
     }
 }
