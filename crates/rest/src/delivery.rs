@@ -181,7 +181,7 @@ impl Outcomes {
             [Code::INVALID, Code::UNAVAILABLE, Code::DENIED, Code::UNAUTHORIZED].iter().position(|it| *it == code)
         };
         if self.worst.as_ref().is_none_or(|(worst, _)| rank(code) > rank(*worst)) {
-            self.worst = Some((code, RestError::from(error.clone()).message));
+            self.worst = Some((code, format!("number {}: {}", self.count, RestError::from(error.clone()).message)));
         }
 
         let message = match error.root().code() {
@@ -200,7 +200,7 @@ impl Outcomes {
             Detail::Count => write!(self.text, r#"{{"records":{}"#, self.count - self.failures),
         };
         if let Some((code, cause)) = &self.worst {
-            let message = json!(format!("{} of {} records have failed: {cause}", self.failures, self.count));
+            let message = json!(format!("{} of {} records have failed, such as {cause}", self.failures, self.count));
             let _ = write!(self.text, r#","error_code":{},"message":{message}"#, code.0);
         }
         self.text.extend_from_slice(b"}\n");

@@ -56,7 +56,11 @@ impl<'r> Routes<'r> {
                     Code::NO_ROUTE.because("Milena has the v2 API, and not v3. Produce with POST /topics/TOPIC.")
                 );
             }
-            _ => return Err(Code::NO_ROUTE.because("The paths begin with /topics or /brokers.")),
+            _ => {
+                let advice =
+                    "There is no such path. Produce to /topics/TOPIC, /topics/TOPIC/lines or /topics/TOPIC/raw.";
+                return Err(Code::NO_ROUTE.because(advice));
+            }
         };
         Ok(Self { get, post })
     }

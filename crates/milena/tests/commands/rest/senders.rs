@@ -57,7 +57,7 @@ fn shippers_get_a_short_response() {
     assert_eq!(rest.post("/topics/t/lines", "", "").body, json!({ "records": 0 }));
 
     let reply = rest.post("/topics/t/lines", "", &format!("a\n{}\nb", "x".repeat(2 << 20)));
-    reply.assert_error(422, "1 of 3 records");
+    reply.assert_error(422, "1 of 3 records have failed, such as number 2");
     assert_eq!(reply.body["records"], 2);
 }
 
