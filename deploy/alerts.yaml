@@ -275,7 +275,7 @@ groups:
           summary: 'Clients fail to authenticate at {{ $labels.listener }} on {{ $labels.instance }}.'
           runbook: docs/troubleshoot/alerts.md#milenaauthenticationfailures
       - alert: MilenaConsumerLag
-        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum) > 10000
+        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum{consumergroup!~"milena-copy[.].*"}) > 10000
         for: 15m
         labels: {severity: warning}
         annotations:

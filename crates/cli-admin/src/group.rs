@@ -15,6 +15,7 @@ use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
 use milena_operations::cluster_state::Visibility;
+use milena_operations::copy::is_checkpoint_group;
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::recovery::Reports;
 use milena_operations::share_waits::{Stopped, Waits};
@@ -135,7 +136,7 @@ async fn delete_offsets(admin: &Admin, output: Output, group: &str, topics: &[St
 
 async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> {
     let mut listed = outage::list_groups(admin, &[], &[]).await.context("listing groups")?;
-    listed.retain(|group| ids.is_empty() || ids.contains(&group.id));
+    listed.retain(|group| if ids.is_empty() { !is_checkpoint_group(&group.id) } else { ids.contains(&group.id) });
     let mut results = ItemResults::new("listed");
     let mut incomplete = Vec::new();
     for id in ids.iter().filter(|id| listed.iter().all(|group| group.id != **id)) {

@@ -1,6 +1,7 @@
 //! `milena topic`.
 
 mod alter;
+mod copy;
 mod redrive;
 mod remains;
 
@@ -26,6 +27,7 @@ use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use self::alter::Alter;
+use self::copy::{CopyTopic, Dump, Load};
 use self::redrive::Redrive;
 use super::ItemResults;
 use crate::relay;
@@ -60,6 +62,12 @@ enum Command {
     Create(Create),
     /// Adds partitions to a topic, or changes its replication factor.
     Alter(Alter),
+    /// Copies a topic with its configs and schemas. After an interruption, the same command continues.
+    Copy(CopyTopic),
+    /// Writes a topic with its configs and schemas to a file.
+    Dump(Dump),
+    /// Writes the file of `dump` to a topic.
+    Load(Load),
     /// Returns dead letters to their topics, each of them once.
     Redrive(Redrive),
     /// Deletes topics with all their records.
@@ -126,6 +134,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Create(create) => create.run(admin, output).await.context("creating topics"),
         Command::Alter(alter) => alter.run(admin, output).await,
         Command::Redrive(redrive) => Box::pin(redrive.run(admin, output)).await,
+        Command::Copy(copy) => Box::pin(copy.run(admin, &arguments.at)).await,
+        Command::Dump(dump) => Box::pin(dump.run(admin, &arguments.at)).await,
+        Command::Load(load) => Box::pin(load.run(admin, &arguments.at)).await,
         Command::Delete(delete) => delete.run(admin, output).await,
         Command::DeleteRecords { before } => delete_records(admin, output, before).await,
     })

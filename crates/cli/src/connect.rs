@@ -324,6 +324,12 @@ impl Arguments {
         Ok(connection)
     }
 
+    /// The connection of a profile for a second cluster. The flags that name the first one do not apply.
+    pub fn other_connection(&self, name: &str) -> Result<Connection> {
+        let flags = Self { bootstrap_server: None, command_config: None, schema_registry: None, ..self.clone() };
+        flags.profile_connection(name)
+    }
+
     /// As [`connection`](Self::connection), without logs and warnings.
     pub fn quiet_connection(self) -> Result<Connection> {
         Ok(Self { verbose: false, ..self }.connection(Properties::new())?.without_warnings())

@@ -11,6 +11,7 @@ use milena_client::{Admin, Error};
 
 pub use self::behind::{LATE_MS, add_ages, max_behind_ms};
 pub use self::lag::{OffsetProblem, PartitionLag, offset_problems, total_lag};
+use crate::copy::is_checkpoint_group;
 use crate::offsets;
 
 /// The type of a share group, which has start offsets in place of committed offsets.
@@ -108,6 +109,9 @@ pub async fn check_offsets(admin: &Admin, committed: Vec<(TopicPartition, i64)>)
 
 /// The partitions that are assigned in a group or have a committed offset, without the offsets of their logs.
 pub async fn positions(admin: &Admin, group: &GroupListing) -> Result<Vec<PartitionLag>, Error> {
+    if is_checkpoint_group(&group.id) {
+        return Ok(Vec::new());
+    }
     let mut lags = progress(admin, &group.id, &group.kind).await?;
 
     if is_stopped_subscriber(&group.protocol_type, &group.state) {

@@ -7,6 +7,7 @@ pub mod clients;
 pub mod cluster_state;
 pub mod configs;
 pub mod coordinator_records;
+pub mod copy;
 pub mod cut_files;
 pub mod dead_letters;
 pub mod doctor;

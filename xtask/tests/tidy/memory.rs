@@ -10,7 +10,7 @@ use crate::sources;
 
 const MIB: u128 = 1 << 20;
 /// The budget itself, and what does not run in a node.
-const EXEMPT: [&str; 15] = [
+const EXEMPT: [&str; 16] = [
     "memory/",
     "milena/src/commands/start/memory.rs",
     "config/src/broker/memory.rs",
@@ -20,6 +20,7 @@ const EXEMPT: [&str; 15] = [
     "kafka-admin-tools/",
     "kafka-tools/",
     "milena/src/kubernetes.rs",
+    "operations/src/copy/",
     "operations/src/mirror/",
     "sim/",
     "storage-tools/",

@@ -64,6 +64,13 @@ const POSITIONALS: &[(&[&str], &[&str])] = &[
     (&["name"], &["name", "topic", "topics", "groups"]),
 ];
 
+const RENAME_STEPS: &str = "a topic cannot be renamed in place. Instead:
+    1. run `milena topic copy OLD NEW`
+    2. stop the applications
+    3. run `milena topic copy OLD NEW --group GROUP`, with each of their groups
+    4. start them on the new name
+    5. delete the old topic, but only after a run that reports no further offsets. An open transaction can leave some";
+
 /// The command in which a word is unknown.
 struct Place<'c> {
     root: &'c Command,
@@ -91,6 +98,8 @@ pub fn with_advice(mut error: clap::Error, mut root: Command, line: &[String], t
         Some(format!("put `{unknown}` after `{command}`"))
     } else if std::ptr::eq(place.command, place.root) && tools.contains(&&*unknown) {
         Some(format!("`{unknown}` takes Kafka's flags, such as `--bootstrap-server`, after its name"))
+    } else if ["rename", "mv"].contains(&&*unknown) && place.path.ends_with(" topic") {
+        Some(RENAME_STEPS.to_owned())
     } else if unknown.starts_with('-') {
         place.flag(unknown.trim_start_matches('-'), line).or_else(|| similar_name.map(|flag| question(&flag)))
     } else {

@@ -59,6 +59,9 @@ fn needed(invocation: &Invocation, kind: ResourceType, names: &[String]) -> &'st
 
         ("topic", "create", Topic) if is_argument("like") => &[Describe, DescribeConfigs],
         ("topic", "create", Topic) => &[Create],
+        ("topic", "copy" | "dump", Topic) if is_argument("topic") => &[Read, DescribeConfigs],
+        ("topic", "copy" | "load", Topic) => &[Create, Read, Write, AlterConfigs],
+        ("topic", "copy" | "load", Group) => &[Read],
         ("topic", "describe", Topic) => &[Describe, DescribeConfigs],
         ("topic", "alter", Topic) if !invocation.has("partitions") => &[Describe, AlterConfigs],
         ("topic", "alter", Topic) => &[Alter],

@@ -9,6 +9,7 @@ mod clients;
 mod connecting;
 mod console;
 mod consuming;
+mod copying;
 mod defaults;
 mod deletions;
 mod doctor;

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod cluster;
+mod copy;
 mod disks;
 mod elections;
 mod failover;
