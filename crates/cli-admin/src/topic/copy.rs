@@ -157,6 +157,9 @@ impl Dump {
                 counted(dumped.schemas as u64, "schema"),
                 self.file.display()
             ));
+            if dumped.remaining > 0 {
+                warn(&format!("topic {} has {} after those dumped", self.topic, counted(dumped.remaining, "offset")));
+            }
             if !output.is_table() {
                 output
                     .value(&json!({ "records": dumped.records, "partitions": partitions, "schemas": dumped.schemas }));

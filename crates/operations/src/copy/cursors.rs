@@ -25,7 +25,7 @@ const RECORD_OVERHEAD: usize = 36;
 /// Where records are stored.
 pub(super) enum Log {
     Topic { admin: Admin, name: String },
-    Dump(DumpFile),
+    Dump(Box<DumpFile>),
 }
 
 /// A record that shares the buffer of its batch.

@@ -26,6 +26,8 @@ pub struct Dumped {
     pub records: u64,
     /// Its schemas.
     pub schemas: usize,
+    /// The offsets that the topic has after those of the dump.
+    pub remaining: u64,
 }
 
 /// Writes `source` to `path`, with `schemas` and with those that `describe` returns for the ids in the records. `progress`
@@ -50,7 +52,9 @@ pub async fn dump(
 
     let mut writer = DumpWriter::open(&part)?;
     let origin = writer.start(source)?;
-    if !writer.contents.has_trailer {
+    if writer.contents.has_trailer {
+        writer.truncate()?;
+    } else {
         let (next_partition, next_offset) = writer.contents.next;
         let mut positions = origin.starts.clone();
         positions[..next_partition].copy_from_slice(&origin.ends[..next_partition]);
@@ -61,16 +65,19 @@ pub async fn dump(
         let needed = positions.iter().zip(&origin.ends).map(|(at, end)| if at < end { *at } else { i64::MAX });
         source.check_retained(&Vec::from_iter(needed), &format!("delete {} to start again", part.display()))?;
 
+        // Not before that check, because the frames after a damaged one may be the last copy of their records.
+        writer.truncate()?;
         writer.add_schemas(schemas)?;
         writer.add_records(source, &positions, &origin.ends, describe, progress).await?;
         writer.append(&frame(TRAILER, serde_json::json!(writer.contents.counts()).to_string().as_bytes()))?;
     }
 
+    let remaining = source.remaining_after(&origin.ends).await?;
     writer.file.sync_all().map_err(file_error(&part))?;
     fs::rename(&part, path).map_err(file_error(path))?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(file_error(directory))?;
-    Ok(Dumped { records: writer.contents.records, schemas: writer.contents.schemas.len() })
+    Ok(Dumped { records: writer.contents.records, schemas: writer.contents.schemas.len(), remaining })
 }
 
 struct DumpWriter<'a> {
@@ -117,12 +124,14 @@ impl<'a> DumpWriter<'a> {
         Ok(Self { file, path, contents, compressor: Compressor::new() })
     }
 
-    /// Writes the header, or checks that of an earlier run and truncates its damaged end. Returns the header in the file.
+    /// Writes the header, or checks that of an earlier run. Returns the header in the file.
     fn start(&mut self, source: &Source) -> Result<Origin> {
         let now = &source.origin;
         let Some(earlier) = self.contents.origin.clone() else {
+            let start = [MAGIC, &file::header(now)].concat();
             self.file.set_len(0).map_err(file_error(self.path))?;
-            self.append(&[MAGIC, &file::header(now)].concat())?;
+            self.append(&start)?;
+            self.contents.length = start.len() as u64;
             return Ok(now.clone());
         };
 
@@ -136,8 +145,12 @@ impl<'a> DumpWriter<'a> {
         if !self.contents.has_trailer {
             now.check_tombstones(earlier.read_ms, &remedy)?;
         }
-        self.file.set_len(self.contents.length).map_err(file_error(self.path))?;
         Ok(earlier)
+    }
+
+    /// Removes what follows the intact frames.
+    fn truncate(&self) -> Result<()> {
+        self.file.set_len(self.contents.length).map_err(file_error(self.path))
     }
 
     fn append(&self, bytes: &[u8]) -> Result<()> {

@@ -168,7 +168,7 @@ impl DumpFile {
         let is_whole = contents.has_trailer && contents.length == file.metadata().map_err(file_error(path))?.len();
         let Some(origin) = contents.origin.take().filter(|_| is_whole) else {
             refuse!(
-                "{0} is cut or damaged at byte {1}, so nothing was loaded; to complete it, name it {2} and repeat its \
+                "{0} is cut or damaged at byte {1}, so nothing was loaded; to complete it, copy it to {2}, move it away, and repeat its \
                  `milena topic dump`",
                 path.display(),
                 contents.length,

@@ -102,6 +102,8 @@ pub struct Source {
     /// The first offsets that can be read.
     pub(super) log_starts: Vec<i64>,
     except: BTreeSet<(i32, i64)>,
+    /// Whether the selection may end before the log does.
+    pub(super) has_until: bool,
 }
 
 impl Source {
@@ -154,7 +156,7 @@ impl Source {
             groups: offsets,
         };
         let log = Log::Topic { admin: admin.clone(), name: name.to_owned() };
-        Ok(Self { origin, log, log_starts, except: selection.except })
+        Ok(Self { origin, log, log_starts, except: selection.except, has_until: selection.until.is_some() })
     }
 
     /// Opens a dump, and checks it whole. `progress` gets the number of further bytes that were checked.
@@ -163,7 +165,13 @@ impl Source {
     /// The file is unreadable, cut, damaged or of a later version.
     pub fn dump(path: &Path, progress: &mut dyn FnMut(u64)) -> Result<Self> {
         let (origin, file) = DumpFile::open(path, progress)?;
-        Ok(Self { log_starts: origin.starts.clone(), origin, log: Log::Dump(file), except: BTreeSet::new() })
+        Ok(Self {
+            log_starts: origin.starts.clone(),
+            origin,
+            log: Log::Dump(Box::new(file)),
+            except: BTreeSet::new(),
+            has_until: false,
+        })
     }
 
     /// The schemas in a dump.
@@ -203,9 +211,13 @@ impl Source {
     /// # Errors
     /// A partition is unavailable.
     pub async fn remaining(&self) -> Result<u64> {
+        self.remaining_after(&self.origin.ends).await
+    }
+
+    pub(super) async fn remaining_after(&self, positions: &[i64]) -> Result<u64> {
         let Log::Topic { admin, name } = &self.log else { return Ok(0) };
         let ends = list_offsets(admin, name, self.origin.partitions(), LATEST, false).await?;
-        Ok(distance(&self.origin.ends, &ends))
+        Ok(distance(positions, &ends))
     }
 
     pub(super) fn cursors(&self, starts: &[i64], ends: &[i64]) -> Cursors<'_> {

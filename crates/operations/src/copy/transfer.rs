@@ -165,7 +165,10 @@ impl<'a> Transfer<'a> {
             self.checkpoint.ends = ends;
             self.copy_stage(&mut placer, progress).await?;
         }
-        self.checkpoint.since_ms = origin.read_ms;
+        // The tombstones beyond an earlier end are older than this run.
+        if !self.source.has_until || self.source.remaining().await? == 0 {
+            self.checkpoint.since_ms = origin.read_ms;
+        }
         self.commit().await?;
         self.target.close().await?;
 
