@@ -394,12 +394,13 @@ impl<S: Service> Connection<S> {
         // A head alone must not get a connection closed, unless it has taken a part of a reserve.
         let has_grant = matches!(self.reservation, Reservation::Reading(_));
         let received = Some(self.client.received.held()).filter(|held| *held > HEAD_BYTES as u64 || has_grant);
-        let replies = self.hold_replies();
+        let replies = if self.queue.held() == 0 && self.unsent.is_empty() { 0 } else { self.hold_replies() };
         self.reactor.claim(&self.entry, received.unwrap_or(0) + replies);
     }
 
     /// Counts the memory of the unsent replies. Returns the part that is receive memory: all of it above the
     /// per-connection allowance, and otherwise what the share of responses cannot hold.
+    #[cold]
     fn hold_replies(&mut self) -> u64 {
         let shared = &self.reactor.shared;
         let mut held = self.queue.held() as usize;

@@ -39,6 +39,8 @@ fn mapped(len: usize) -> Vec<u8> {
 pub(crate) struct BufferPool {
     /// Limit on the free receive buffers of each kind, which the receive memory does not count.
     max_kept_bytes: usize,
+    /// The same as a number of standard buffers.
+    max_standard: usize,
     standard: FreeList,
     large: FreeList,
     output: FreeList,
@@ -94,7 +96,8 @@ impl BufferPool {
     pub(crate) fn new(receive_bytes: u64) -> Self {
         let (standard, large, output, brief_output) = Default::default();
         let max_kept_bytes = usize::try_from(receive_bytes / 4).unwrap_or(usize::MAX);
-        Self { max_kept_bytes, standard, large, output, brief_output }
+        let max_standard = (max_kept_bytes / READ_BUFFER_BYTES).clamp(1, MAX_KEPT[0]);
+        Self { max_kept_bytes, max_standard, standard, large, output, brief_output }
     }
 
     /// A buffer for at least `len` received bytes.
@@ -112,9 +115,7 @@ impl BufferPool {
     #[inline]
     pub(crate) fn put(&mut self, buffer: Vec<u8>) {
         match buffer.len() {
-            READ_BUFFER_BYTES => {
-                self.standard.put(buffer, (self.max_kept_bytes / READ_BUFFER_BYTES).clamp(1, MAX_KEPT[0]));
-            }
+            READ_BUFFER_BYTES => self.standard.put(buffer, self.max_standard),
             len if len > READ_BUFFER_BYTES && len <= MAX_KEPT_BYTES => {
                 let kept: usize = self.large.free.iter().map(Vec::len).sum();
                 if kept + len <= self.max_kept_bytes {

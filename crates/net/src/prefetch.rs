@@ -36,6 +36,7 @@ pub(crate) struct Prefetcher {
 
 impl Prefetcher {
     /// Has `send` send up to the given number of bytes of a range. Pending while a thread loads them.
+    #[inline(never)]
     pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,

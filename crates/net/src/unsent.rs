@@ -19,6 +19,7 @@ pub fn free_for_copies(responses: &Share) -> usize {
 }
 
 /// The most bytes to give to a stream that keeps what its socket does not take.
+#[inline(never)]
 pub(crate) fn max_buffered_bytes(responses: &Share) -> usize {
     if free_for_copies(responses) >= TLS_CHUNK_BYTES { usize::MAX } else { SHORT_CHUNK_BYTES }
 }
@@ -28,6 +29,11 @@ pub(crate) fn max_buffered_bytes(responses: &Share) -> usize {
 pub(crate) struct Unsent(Option<Lease>);
 
 impl Unsent {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Holds `bytes` from now on. Returns the bytes that do not fit.
     #[inline]
     pub(crate) fn hold(&mut self, bytes: usize, responses: &Share) -> usize {

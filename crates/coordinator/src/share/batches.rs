@@ -46,6 +46,11 @@ impl Batches {
 
         for change in changes {
             let mut touched = Vec::from_iter(self.touched_by(&change));
+            if touched.is_empty() && (start_offset..=change.last_offset).contains(&change.first_offset) {
+                self.by_offset.extend([to_entry(&change)]);
+                continue;
+            }
+
             for batch in &touched {
                 self.by_offset.remove(&batch.first_offset);
             }
@@ -57,6 +62,10 @@ impl Batches {
 
     /// Whether [`apply`](Self::apply) would visit at most `max` batches.
     pub(super) fn visits_at_most(&self, max: usize, start_offset: i64, changes: &[StateBatch]) -> bool {
+        if (self.len() + 1) * (changes.len() + 1) <= max {
+            return true;
+        }
+
         let passed = self.by_offset.range(..start_offset).map(to_batch);
         let touched = changes.iter().flat_map(|change| self.touched_by(change));
         changes.len() <= max && passed.chain(touched).nth(max - changes.len()).is_none()

@@ -283,7 +283,7 @@ impl SharePartition {
 
     /// The share-partition start offset: delivery of the records below it is complete.
     pub fn start_offset(&self) -> Offset {
-        self.spans.by_offset().keys().next().copied().unwrap_or(self.end)
+        self.spans.by_offset().first_key_value().map_or(self.end, |(first, _)| *first)
     }
 
     /// The first offset that has never been in flight.

@@ -71,7 +71,7 @@ impl SharePartition {
 
     /// The end of the wait that ends first, and the first offset of its span.
     fn first_wait(&self) -> Option<(i64, Offset)> {
-        match self.spans.stages_from(Stage::Waiting(i64::MIN)).next()? {
+        match self.spans.seek(Stage::Waiting(i64::MIN), Offset::ZERO)? {
             (Stage::Waiting(due_ms), first) => Some((due_ms, first)),
             _ => None,
         }

@@ -30,7 +30,11 @@ pub enum Stop {
 impl SharePartition {
     /// The memory that the state can take without a further acquisition.
     pub fn bytes(&self) -> usize {
-        let records = self.incomplete().max(self.spans.by_offset().len() as i64);
+        self.bytes_with(self.incomplete())
+    }
+
+    fn bytes_with(&self, incomplete: i64) -> usize {
+        let records = incomplete.max(self.spans.by_offset().len() as i64);
         (records - FREE_RECORDS).max(0) as usize * RECORD_BYTES + self.settled.runs().len() * RUN_BYTES
     }
 
@@ -73,8 +77,9 @@ impl SharePartition {
 
     /// For how many more records there is memory.
     pub(super) fn memory_capacity(&self) -> i64 {
-        let affordable = self.max_bytes.saturating_sub(self.bytes()) / RECORD_BYTES;
-        affordable as i64 + (FREE_RECORDS - self.incomplete()).max(0)
+        let incomplete = self.incomplete();
+        let affordable = self.max_bytes.saturating_sub(self.bytes_with(incomplete)) / RECORD_BYTES;
+        affordable as i64 + (FREE_RECORDS - incomplete).max(0)
     }
 
     /// The size of the state. A run of complete records counts once, however long it is.

@@ -117,7 +117,7 @@ impl Spans {
     }
 
     pub(super) fn first(&self) -> Option<&Span> {
-        self.by_offset.values().next()
+        Some(self.by_offset.first_key_value()?.1)
     }
 
     /// The stages from `first` on, with the first offsets of their spans, in the order of both.
@@ -125,9 +125,21 @@ impl Spans {
         self.index.stages.range((first, Offset(i64::MIN))..).copied()
     }
 
+    /// The first span at `stage` that begins at `from` or later, or else the first at a later stage.
+    pub(super) fn seek(&self, stage: Stage, from: Offset) -> Option<(Stage, Offset)> {
+        // Mostly there are one or two spans, and a range costs more than both ends.
+        let stages = &self.index.stages;
+        let (first, last) = stages.first().zip(stages.last())?;
+        match (stage, from) {
+            wanted if wanted <= *first => Some(*first),
+            wanted if wanted > *last => None,
+            wanted => stages.range(wanted..).next().copied(),
+        }
+    }
+
     /// The first span at a stage that begins at `from` or later.
     pub(super) fn next_at(&self, stage: Stage, from: Offset) -> Option<Offset> {
-        self.index.stages.range((stage, from)..).next().filter(|(found, _)| *found == stage).map(|(_, first)| *first)
+        self.seek(stage, from).filter(|(found, _)| *found == stage).map(|(_, first)| first)
     }
 
     pub(super) fn reindex(&mut self, backoff: &Backoff) {
@@ -164,6 +176,11 @@ impl Spans {
         backoff: &Backoff,
         mut change: impl FnMut(Offset, &mut Span),
     ) {
+        // Records are usually acquired and acknowledged together.
+        if self.by_offset.get(&offsets.start).is_some_and(|span| span.end == offsets.end) {
+            return self.update(offsets.start, backoff, |span| change(offsets.start, span));
+        }
+
         self.split_at(offsets.start, backoff);
         self.split_at(offsets.end, backoff);
         for (first, span) in self.by_offset.range_mut(offsets) {
