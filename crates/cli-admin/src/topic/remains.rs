@@ -1,5 +1,6 @@
 //! Reports how long deleted records stay on the disks.
 
+use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
 use milena_cli::output::{Output, warn};
@@ -27,7 +28,10 @@ pub(super) fn retention(configs: &[ConfigEntry]) -> Option<String> {
 
 /// Names the places that still have the records of deleted topics.
 pub(super) async fn report_deleted_topics(admin: &Admin, output: Output) {
-    output.note("running brokers remove the files after log.segment.delete.delay.ms, by default a minute");
+    // Scripts read one line for each topic.
+    if stdout().is_terminal() {
+        output.note("running brokers remove the files after log.segment.delete.delay.ms, by default a minute");
+    }
 
     let admin = admin.within(TIMEOUT);
     let Ok(cluster) = with_fenced(&admin).await else {
