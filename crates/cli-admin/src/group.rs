@@ -15,7 +15,7 @@ use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
 use milena_operations::cluster_state::Visibility;
-use milena_operations::copy::is_checkpoint_group;
+use milena_operations::groups::is_checkpoint_group;
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::recovery::Reports;
 use milena_operations::share_waits::{Stopped, Waits};

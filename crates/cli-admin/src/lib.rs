@@ -33,7 +33,12 @@ use anyhow::{Result, anyhow};
 use milena_cli::output::{Output, Table, print_error};
 use milena_cli::{advertised, failure};
 use milena_client::Error;
+use milena_protocol::ErrorCode;
 use serde_json::json;
+
+fn has_error_code<T>(outcome: &Result<T, Error>, code: ErrorCode) -> bool {
+    outcome.as_ref().is_err_and(|error| error.code() == Some(code))
+}
 
 /// The outcome for each item that a command operates on.
 struct ItemResults {

@@ -15,7 +15,7 @@ use milena_protocol::ErrorCode;
 use serde_json::json;
 
 use super::ItemResults;
-use super::topic::has_error_code;
+use super::has_error_code;
 
 /// Arguments of `milena offsets`.
 #[derive(clap::Args)]

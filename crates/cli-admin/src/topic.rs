@@ -29,7 +29,7 @@ use serde_json::{Map, Value, json};
 use self::alter::Alter;
 use self::copy::{CopyTopic, Dump, Load};
 use self::redrive::Redrive;
-use super::ItemResults;
+use super::{ItemResults, has_error_code};
 use crate::relay;
 use crate::tiers::{self, Tiers, is_tiered};
 
@@ -140,10 +140,6 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Delete(delete) => delete.run(admin, output).await,
         Command::DeleteRecords { before } => delete_records(admin, output, before).await,
     })
-}
-
-pub(super) fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code: ErrorCode) -> bool {
-    outcome.as_ref().is_err_and(|error| error.code() == Some(code))
 }
 
 /// Marks the protected topics, if there are any, and returns them.

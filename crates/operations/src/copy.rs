@@ -27,7 +27,6 @@ use std::path::PathBuf;
 
 use milena_client::Error;
 
-pub use self::checkpoint::is_checkpoint_group;
 pub use self::dump::{Dumped, dump};
 pub use self::placement::Partitioner;
 pub use self::schema_ids::{Lookup, Part};

@@ -11,13 +11,19 @@ use milena_client::{Admin, Error};
 
 pub use self::behind::{LATE_MS, add_ages, max_behind_ms};
 pub use self::lag::{OffsetProblem, PartitionLag, offset_problems, total_lag};
-use crate::copy::is_checkpoint_group;
 use crate::offsets;
 
 /// The type of a share group, which has start offsets in place of committed offsets.
 pub const SHARE: &str = "share";
+/// Begins the ids of the groups that store the progress of a topic's copy.
+pub(crate) const CHECKPOINT_PREFIX: &str = "milena-copy.";
 /// Groups whose offsets are requested at the same time.
 const MAX_CONCURRENT: usize = 32;
+
+/// Whether a group only stores the progress of a copy, and so has no lag.
+pub fn is_checkpoint_group(id: &str) -> bool {
+    id.starts_with(CHECKPOINT_PREFIX)
+}
 
 /// Describes a group of any type.
 pub async fn describe(admin: &Admin, id: &str) -> Result<GroupDescription, Error> {

@@ -15,7 +15,7 @@ use crate::error::{Code, RestError, Result};
 use crate::format::{self, Format};
 use crate::json::{compact, compact_key, unquote};
 use crate::lines;
-use crate::records::{Entry, Field, MAX_RECORDS, Records};
+use crate::records::{Entry, Field, MAX_RECORDS, Records, Reserve};
 
 const MAX_HEADERS: usize = 1000;
 /// Begins the message of a list that is too long, because serde's errors have no kinds of ours.
@@ -36,9 +36,6 @@ pub(crate) struct Parsed {
     /// For the keys and the values.
     pub(crate) schemas: [Option<SchemaName>; 2],
 }
-
-/// Ensures so many bytes of memory for the request in all.
-pub(crate) type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<()>;
 
 #[derive(Deserialize, Clone, Copy)]
 #[serde(field_identifier, rename_all = "snake_case")]

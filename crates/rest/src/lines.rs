@@ -8,11 +8,10 @@ use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::body::Reserve;
 use crate::error::{Code, Result};
 use crate::format;
 use crate::json::{compact, compact_key, unquote};
-use crate::records::{Entry, Field, MAX_RECORDS, Records};
+use crate::records::{Entry, Field, MAX_RECORDS, Records, Reserve};
 
 /// Each level of a key's path reads its object again.
 pub(crate) const MAX_KEY_LEVELS: usize = 8;

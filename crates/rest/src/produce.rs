@@ -10,13 +10,13 @@ use milena_memory::Use;
 use milena_operations::batches;
 use tokio::runtime::Handle;
 
-use crate::body::{self, Parsed, Reserve};
+use crate::body::{self, Parsed};
 use crate::coding::Coding;
 use crate::delivery::{Detail, Outgoing, find_target, send};
 use crate::error::{Code, Result};
 use crate::format::Format;
 use crate::lines::MAX_KEY_LEVELS;
-use crate::records::{Entry, Records};
+use crate::records::{Entry, Records, Reserve};
 use crate::resources::Reserved;
 use crate::route::Query;
 use crate::schemas;

@@ -4,10 +4,15 @@ use std::ops::Range;
 
 use milena_client::{Header, Record};
 
+use crate::error::Result;
+
 pub(crate) const MAX_RECORDS: usize = 50_000;
 /// What a record takes besides its bytes: here, in its batch, as a delivery and in the response.
 const RECORD_OVERHEAD_BYTES: usize = 200;
 const HEADER_OVERHEAD_BYTES: usize = 128;
+
+/// Ensures so many bytes of memory for the request in all.
+pub(crate) type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<()>;
 
 /// A part of [`Records::bytes`], or null.
 pub(crate) type Field = Option<Range<usize>>;

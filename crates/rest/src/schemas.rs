@@ -5,9 +5,9 @@ use std::time::Duration;
 use milena_schema::{Codec, Format, RegistryClient, RequestError, SchemaError, SchemaId, escape_subject};
 use serde_json::json;
 
-use crate::body::{Parsed, Reserve, SchemaName};
+use crate::body::{Parsed, SchemaName};
 use crate::error::{Code, RestError, Result};
-use crate::records::Records;
+use crate::records::{Records, Reserve};
 
 /// A schema's defaults can make a record much larger than its JSON.
 pub(crate) const MAX_ENCODED_BYTES: usize = 16 << 20;

@@ -19,7 +19,7 @@ use milena_protocol::messages::incremental_alter_configs_request::{
 use super::plan::{Change, Field, PARTITIONS, Plan, REPLICATION_FACTOR, Step, Target};
 use super::source::{MAX_PROBLEMS, Problem};
 use super::{Cluster, acls, configs, policies, replicas, schemas, users};
-use crate::topic::has_error_code;
+use crate::has_error_code;
 
 /// The metadata records of one batch. A controller rejects a request with more than 10,000.
 const BATCH_RECORDS: usize = 2000;

@@ -15,7 +15,7 @@ use super::source::{Line, Problem};
 use super::spare::Spared;
 use super::yaml::{Node, Parsed, each};
 use super::{configs, replicas};
-use crate::topic::has_error_code;
+use crate::has_error_code;
 
 /// Their owners create them, and depend on their partition counts.
 const INTERNAL: [&str; 4] =

@@ -10,15 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::placement::Partitioner;
 use super::{CopyError, Result, failed, refuse};
+use crate::groups::CHECKPOINT_PREFIX;
 
-const GROUP_PREFIX: &str = "milena-copy.";
 /// No count of records has more digits.
 const MAX_COUNT: i64 = 999_999_999_999_999;
-
-/// Whether a group only stores the progress of a copy, and so has no lag.
-pub fn is_checkpoint_group(id: &str) -> bool {
-    id.starts_with(GROUP_PREFIX)
-}
 
 /// The source's records before `positions` are those of the target before `offsets`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +70,7 @@ impl Checkpoint {
 
     /// `None` if the topic with this id has none. One of a deleted topic can outlive it for a moment.
     pub(super) async fn read(admin: &Admin, topic: &str, topic_id: &str) -> Result<Option<Self>> {
-        let group = format!("{GROUP_PREFIX}{topic}");
+        let group = format!("{CHECKPOINT_PREFIX}{topic}");
         let mut committed = admin.committed_offsets(&group).await.map_err(failed("group", &group))?;
         committed.retain(|(partition, _)| &*partition.topic == topic);
         if committed.is_empty() {
@@ -98,7 +93,7 @@ impl Checkpoint {
             offsets.push((TopicPartition::new(topic, partition), committed));
         }
 
-        let group = format!("{GROUP_PREFIX}{topic}");
+        let group = format!("{CHECKPOINT_PREFIX}{topic}");
         match commit(admin, &group, &offsets).await {
             Err(CopyError::Cluster { source, .. }) if source.code() == Some(ErrorCode::OFFSET_METADATA_TOO_LARGE) => {
                 let size = offsets[0].1.metadata.len();
