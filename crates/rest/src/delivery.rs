@@ -54,7 +54,8 @@ pub(crate) async fn send(
     outgoing: Outgoing,
     detail: Detail,
 ) -> Result<Response> {
-    let (shared, login) = (Arc::clone(shared), Arc::clone(login));
+    let shared = Arc::clone(shared);
+    let login = Arc::clone(login);
     let in_progress = shared.begin();
     let task = tokio::task::spawn_local(async move {
         let _in_progress = in_progress;

@@ -116,7 +116,8 @@ fn a_login_that_was_replaced_returns_with_its_producer_id() {
 fn syslog_ng_ships_each_line_once_with_the_manuals_settings() {
     Tool::SyslogNg.require().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let (port, rest) = (port_range(3), ports::free());
+    let port = port_range(3);
+    let rest = ports::free();
     let listener = format!("--override milena.rest.listener=https://localhost:{rest}");
     let node = Process::spawn(dir.path(), &format!("--secure --listen localhost:{port} {listener}")).ready();
     let settings = fs::read_to_string(dir.path().join("milena-secure/admin.properties")).unwrap();

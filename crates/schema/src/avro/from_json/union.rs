@@ -25,7 +25,7 @@ struct Candidate {
 impl Writer<'_> {
     /// Takes the branch that the value names, as in `{"string": "a"}`, or else the one that holds it best.
     pub(super) fn union(&mut self, value: &Json, id: TypeId, branches: &[TypeId]) -> Result<()> {
-        let (avro, dialect) = (self.avro, self.dialect);
+        let Self { avro, dialect, .. } = *self;
         let wrapper = value.as_object().filter(|object| object.len() == 1).and_then(Object::first);
         let named = wrapper.and_then(|(tag, inner)| {
             let is_named = |&branch: &TypeId| {
